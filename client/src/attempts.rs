@@ -12,7 +12,7 @@ use unanimo_core::{CallEnd, EarlierCall, LastRefusal};
 use unanimo_proto::transport::certificate_refused;
 use unanimo_proto::{ErrorReason, describe, is_tls_required, never_sent, not_sent};
 
-use crate::node::{Connection, NodeClient, within};
+use crate::node::{Connection, NodeClient, request_with_deadline};
 use crate::nodes::Nodes;
 use crate::{CallError, ClientOptions};
 
@@ -59,7 +59,10 @@ impl Attempts {
         call: impl Fn(NodeClient, Request<Q>) -> F,
     ) -> Result<A, RetryFailure> {
         let attempt = |connection: Arc<Connection>, until| {
-            let called = call(connection.client.clone(), within(request.clone(), until));
+            let called = call(
+                connection.client.clone(),
+                request_with_deadline(request.clone(), until),
+            );
             async move {
                 let answered = timeout_at(until, called).await;
                 answered.unwrap_or_else(|_| Err(Status::deadline_exceeded("attempt timed out")))
@@ -86,7 +89,7 @@ impl Attempts {
             });
         }
         let deadline = started + timeout.min(MAX_TIMEOUT);
-        let mut pause = self.options.first_pause;
+        let mut backoff = self.options.first_pause;
         let mut may_have_started = false;
         // The nodes with which this client has had a TLS or certificate failure. Any other error clears the set.
         let mut tls_failed = BTreeSet::new();
@@ -181,7 +184,7 @@ impl Attempts {
             }
             // A retry-after hint of zero must not cause a busy loop.
             let hint = unanimo_proto::retry_after(&error).map(|hint| hint.max(self.options.first_pause));
-            let resume = Instant::now() + hint.unwrap_or(pause).min(MAX_TIMEOUT);
+            let resume = Instant::now() + hint.unwrap_or(backoff).min(MAX_TIMEOUT);
             if resume >= deadline {
                 return Err(match reason {
                     // Reports `PREMATURE` instead of a timeout, because an operator has to correct a clock.
@@ -190,7 +193,7 @@ impl Attempts {
                 });
             }
             tokio::time::sleep_until(resume).await;
-            pause = pause.saturating_mul(2).min(self.options.longest_pause);
+            backoff = backoff.saturating_mul(2).min(self.options.longest_pause);
         }
     }
 }

@@ -295,11 +295,11 @@ impl Progress {
 
     /// Dooms the transaction if a participant's hold has expired, because that participant has released its work.
     fn check_holds(&mut self) {
-        let over = self
+        let expired = self
             .earliest_hold
             .as_ref()
             .filter(|hold| hold.ends <= Instant::now());
-        let doom = over.map(|hold| Doom::LetGo {
+        let doom = expired.map(|hold| Doom::LetGo {
             participant: hold.participant.clone(),
             held: hold.time,
         });

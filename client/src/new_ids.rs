@@ -35,8 +35,8 @@ impl NewIds {
     /// Whether an id that is about to be submitted is new. True only once for each id.
     pub(crate) fn take(&self, id: TransactionId) -> bool {
         let mut made = self.lock();
-        let place = made.iter().rposition(|(made, _)| *made == id);
-        let taken = place.and_then(|place| made.remove(place));
+        let index = made.iter().rposition(|(made, _)| *made == id);
+        let taken = index.and_then(|index| made.remove(index));
         taken.is_some_and(|(_, at)| at.elapsed() < NEW_FOR)
     }
 

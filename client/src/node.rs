@@ -245,31 +245,37 @@ impl Connection {
         }
     }
 
-    async fn call(&self, ask: impl Fn() -> Call, until: Instant) -> Result<Answer, Status> {
-        let ask = || InitiatorCall {
-            call: ask(),
+    async fn call(&self, build_call: impl Fn() -> Call, until: Instant) -> Result<Answer, Status> {
+        let build_call = || InitiatorCall {
+            call: build_call(),
             until,
             trace: Span::current().context(),
         };
         let unary = |call| self.call_unary(call);
-        self.stream.call_until(until, ask, unary).await
+        self.stream.call_until(until, build_call, unary).await
     }
 
     async fn call_unary(&self, InitiatorCall { call, until, .. }: InitiatorCall) -> Result<Answer, Status> {
         let mut client = self.client.clone();
         Ok(match call {
-            Call::Submit(request) => {
-                Answer::Submitted(client.submit(within(request, until)).await?.into_inner())
-            }
-            Call::Commit(request) => {
-                Answer::Committed(client.commit(within(request, until)).await?.into_inner())
-            }
+            Call::Submit(request) => Answer::Submitted(
+                client
+                    .submit(request_with_deadline(request, until))
+                    .await?
+                    .into_inner(),
+            ),
+            Call::Commit(request) => Answer::Committed(
+                client
+                    .commit(request_with_deadline(request, until))
+                    .await?
+                    .into_inner(),
+            ),
         })
     }
 }
 
 /// Propagates the deadline and the current trace in the request, so that the server stops when the caller does.
-pub(crate) fn within<M>(message: M, until: Instant) -> Request<M> {
+pub(crate) fn request_with_deadline<M>(message: M, until: Instant) -> Request<M> {
     let mut request = Request::new(message);
     request.set_timeout(until.saturating_duration_since(Instant::now()));
     if let Some(trace) = Span::current().context() {

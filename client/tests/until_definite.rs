@@ -249,16 +249,16 @@ async fn submit(client: &Client, timeout: Duration) -> (TransactionId, Result<De
     (transaction, client.submit(transaction, branches, timeout).await)
 }
 
-/// Submits transactions through `client`, each with a new id from `maker`, until the coordinator has received one, and returns that
+/// Submits transactions through `client`, each with a new id from `id_source`, until the coordinator has received one, and returns that
 /// transaction with its error. On a busy machine the first attempts may time out before they arrive.
 async fn submit_until_received(
     coordinator: &ScriptedCoordinator,
-    maker: &Client,
+    id_source: &Client,
     client: &Client,
 ) -> (TransactionId, SubmitError) {
     let mut timeout = SHORT_TIMEOUT;
     loop {
-        let transaction = maker.new_transaction();
+        let transaction = id_source.new_transaction();
         let branches = vec![("a".parse().unwrap(), Operation::new("x"))];
         let submitted = client.submit(transaction, branches, timeout).await;
         if !coordinator.asked().is_empty() || timeout > TIMEOUT {
@@ -479,7 +479,8 @@ async fn a_request_that_every_coordinator_refused_temporarily_had_no_effect() {
         let (received, message) = why_refused(submitted);
         assert_eq!(received, reason);
         assert!(message.contains("not now"), "{message}");
-        let committed = before_timeout(async || joined(&client).await.commit(SHORT_TIMEOUT).await).await;
+        let committed =
+            before_timeout(async || begin_joined(&client).await.commit(SHORT_TIMEOUT).await).await;
         let error = committed.unwrap_err();
         assert!(
             matches!(&error, CommitError::Refused { reason: received, .. } if *received == reason),
@@ -507,10 +508,10 @@ async fn a_refused_retry_leaves_the_outcome_unknown() {
     let without_majority = temporary_refusals(ErrorReason::NoLeader);
     let (leader, address) =
         ScriptedCoordinator::start(std::iter::once(Answer::Hang).chain(without_majority)).await;
-    let maker = client(&[&address]);
-    let (transaction, first) = submit_until_received(&leader, &maker, &maker).await;
+    let id_source = client(&[&address]);
+    let (transaction, first) = submit_until_received(&leader, &id_source, &id_source).await;
     assert!(matches!(first, SubmitError::Unknown { .. }), "{first:?}");
-    let again = maker.submit(transaction, branches(), SHORT_TIMEOUT).await;
+    let again = id_source.submit(transaction, branches(), SHORT_TIMEOUT).await;
     assert!(matches!(again, Err(SubmitError::Unknown { .. })), "{again:?}");
 
     // A new process has read the id from its database.
@@ -560,11 +561,11 @@ async fn an_unaccepted_keyed_call_has_an_unknown_outcome() {
 async fn an_id_is_new_until_any_client_of_the_process_has_submitted_it() {
     let (leader, address) = ScriptedCoordinator::start([]).await;
     let (_port, gone) = closed_port();
-    let (maker, other) = (client(&[&gone]), client(&[&address]));
-    let (transaction, error) = submit_until_received(&leader, &maker, &other).await;
+    let (id_source, other) = (client(&[&gone]), client(&[&address]));
+    let (transaction, error) = submit_until_received(&leader, &id_source, &other).await;
     assert!(matches!(error, SubmitError::Unknown { .. }), "{error}");
     let branches = vec![("a".parse().unwrap(), Operation::new("x"))];
-    let again = maker.submit(transaction, branches, SHORT_TIMEOUT).await;
+    let again = id_source.submit(transaction, branches, SHORT_TIMEOUT).await;
     let error = again.unwrap_err();
     assert!(matches!(error, SubmitError::Unknown { .. }), "{error}");
 }
@@ -581,7 +582,7 @@ async fn a_refusal_warns_if_an_earlier_call_may_commit() {
     let (transaction, first) = submit(&client, TIMEOUT).await;
     let text = first.unwrap_err().to_string();
     assert!(text.contains("who is a?") && !text.contains(may_commit), "{text}");
-    let text = joined(&client)
+    let text = begin_joined(&client)
         .await
         .commit(TIMEOUT)
         .await
@@ -619,7 +620,7 @@ async fn a_request_over_the_message_limit_is_not_sent_and_other_calls_succeed() 
         submit(&client, TIMEOUT),
     );
     assert_eq!(other.1.unwrap(), Decision::Commit);
-    for (error, says) in [
+    for (error, expected) in [
         (one.unwrap_err(), ["operation for a has 5242880 bytes", "49152"]),
         (
             many.unwrap_err(),
@@ -637,7 +638,7 @@ async fn a_request_over_the_message_limit_is_not_sent_and_other_calls_succeed() 
             "{error}"
         );
         let text = error.to_string();
-        assert!(says.iter().all(|says| text.contains(says)), "{text}");
+        assert!(expected.iter().all(|expected| text.contains(expected)), "{text}");
     }
     let members = (0..100_000).map(|n| format!("participant-{n:050}").parse().unwrap());
     let committed = client
@@ -670,7 +671,7 @@ async fn short_voting_timeouts_are_rounded_up_and_not_sent_as_the_default() {
 }
 
 /// An interactive transaction that participant `a` has joined.
-async fn joined(client: &Client) -> InteractiveTransaction {
+async fn begin_joined(client: &Client) -> InteractiveTransaction {
     let transaction = client.begin(TIMEOUT).await.unwrap();
     let report = BranchReport {
         cluster: "test".parse().unwrap(),
@@ -697,14 +698,14 @@ async fn a_forgotten_interactive_transaction_may_have_committed() {
     ])
     .await;
     let client = client(&[&address]);
-    let forgotten = joined(&client).await;
+    let forgotten = begin_joined(&client).await;
     let id = forgotten.transaction().to_string();
     let error = forgotten.commit(TIMEOUT).await.unwrap_err();
     assert!(matches!(error, CommitError::Expired { .. }), "{error}");
     assert!(!error.is_definite() && error.to_string().contains(&id), "{error}");
     // A refused commit aborts the transaction, so that its holds are released. The expired transaction must not be aborted: if it were, its
     // abort would arrive first and fail the assertions below.
-    let refused = joined(&client).await;
+    let refused = begin_joined(&client).await;
     let id = refused.transaction().to_string();
     let error = refused.commit(TIMEOUT).await.unwrap_err();
     assert!(

@@ -27,7 +27,11 @@ const PAUSE_PER_CHECK: u32 = 20;
 const MIN_CHECK_PAUSE: Duration = Duration::from_millis(10);
 
 /// Spawns the tasks that serve the branches until the participant stops.
-pub(crate) fn spawn_tasks(branches: &Arc<Branches>, dependencies: &Dependencies, writing: DiskExecutor) {
+pub(crate) fn spawn_tasks(
+    branches: &Arc<Branches>,
+    dependencies: &Dependencies,
+    disk_executor: DiskExecutor,
+) {
     let Dependencies {
         store,
         calls,
@@ -35,7 +39,7 @@ pub(crate) fn spawn_tasks(branches: &Arc<Branches>, dependencies: &Dependencies,
         lifecycle,
         ..
     } = dependencies;
-    let finished = Arc::new(FinishedBranches::new(branches, dependencies, writing));
+    let finished = Arc::new(FinishedBranches::new(branches, dependencies, disk_executor));
     spawn_watched(
         lifecycle,
         confirm_recorded(branches.clone(), store.clone(), lifecycle.clone()),
@@ -54,7 +58,7 @@ pub(crate) fn spawn_tasks(branches: &Arc<Branches>, dependencies: &Dependencies,
         Arc::clone(&dependencies.counters),
         dependencies.options.name.clone(),
         Arc::clone(lifecycle),
-        writing,
+        disk_executor,
     );
     spawn_watched(lifecycle, checking);
 }
@@ -98,8 +102,8 @@ async fn expire_waiters(branches: Arc<Branches>, lifecycle: Arc<Lifecycle>) {
     }
 }
 
-/// Flushes Prepared records without waiting for the journal's linger. It first yields to ready tasks, so that the records of branches that
-/// are preparing share an fsync: an fsync costs more than the rest of a transaction.
+/// Flushes Prepared records without waiting for the journal's linger. The task first yields to ready tasks, so that the records of branches
+/// that are preparing share an fsync: an fsync costs more than the rest of a transaction.
 async fn flush_prepared(store: Arc<Store>, lifecycle: Arc<Lifecycle>) {
     let mut stopped = pin!(lifecycle.stopped());
     loop {
@@ -140,7 +144,7 @@ async fn check_unread(
     counters: Arc<Counters>,
     participant: ParticipantId,
     lifecycle: Arc<Lifecycle>,
-    writing: DiskExecutor,
+    disk_executor: DiskExecutor,
 ) {
     tokio::select! {
         () = lifecycle.stopping() => return,
@@ -148,7 +152,7 @@ async fn check_unread(
     }
     loop {
         let (begun, checking) = (Instant::now(), Arc::clone(&store));
-        match run_blocking(writing, move || checking.check_unread()).await {
+        match run_blocking(disk_executor, move || checking.check_unread()).await {
             Ok(true) => {}
             Ok(false) => return,
             Err(error) => {

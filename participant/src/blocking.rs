@@ -4,10 +4,10 @@ use crate::DiskExecutor;
 
 /// Runs blocking work on tokio's blocking pool, or in place in a simulation.
 pub(crate) async fn run_blocking<T: Send + 'static>(
-    writing: DiskExecutor,
+    disk_executor: DiskExecutor,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> T {
-    match writing {
+    match disk_executor {
         DiskExecutor::Threads => on_blocking_thread(work).await,
         DiskExecutor::Tasks | DiskExecutor::SlowTasks(_) => work(),
     }

@@ -177,7 +177,7 @@ pub struct Parts {
     pub connector: Arc<dyn Connector>,
     /// The wall clock, which tests can replace.
     pub clock: Arc<dyn Clock>,
-    /// Seed of the jitter. Two participants with the same seed retry at the same moments.
+    /// Seed of the jitter. Two participants with the same seed retry at the same times.
     pub seed: u64,
     /// Random bits of the generation. They distinguish this start from one on a copy of the same data (R11); if both starts have the same
     /// bits, the cluster cannot tell them apart.

@@ -63,7 +63,7 @@ struct Inner {
     client: Client,
     /// Identity of the cluster that this participant belongs to.
     identity: IdentityHeader,
-    writing: DiskExecutor,
+    disk_executor: DiskExecutor,
     tasks: TaskTracker,
     /// Prepared branches of earlier generations. Taken by recovery.
     promises: Mutex<Option<Vec<RecoveredBranch>>>,

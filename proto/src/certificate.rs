@@ -52,7 +52,7 @@ impl Certificate {
         Ok(Self {
             subject: certificate.subject.to_string(),
             uris: uris.collect(),
-            serial: digits(certificate.serial_number.as_bytes()),
+            serial: serial_to_hex(certificate.serial_number.as_bytes()),
             valid_from: certificate.validity.not_before.to_system_time(),
             expires: certificate.validity.not_after.to_system_time(),
             public_key: certificate.subject_public_key_info.to_der()?,
@@ -98,7 +98,7 @@ impl Certificate {
     }
 }
 
-fn digits(bytes: &[u8]) -> String {
+fn serial_to_hex(bytes: &[u8]) -> String {
     // DER puts a zero byte before a number whose first bit is set, because numbers are signed.
     let bytes = match bytes {
         [0, number @ ..] if !number.is_empty() => number,

@@ -322,16 +322,16 @@ mod tests {
             ),
             (report().to_wire(), |text| BranchReport::from_wire(text).is_err()),
         ] {
-            for place in 0..wire.len() {
+            for index in 0..wire.len() {
                 for other in [b'0', b'1', b';', b'x'] {
                     let mut bytes = wire.clone().into_bytes();
-                    if bytes[place] != other {
-                        bytes[place] = other;
+                    if bytes[index] != other {
+                        bytes[index] = other;
                         let text = String::from_utf8(bytes).unwrap();
                         assert!(refused(&text), "{text} was accepted instead of {wire}");
                     }
                 }
-                assert!(refused(&wire[..place]), "the first {place} bytes of {wire}");
+                assert!(refused(&wire[..index]), "the first {index} bytes of {wire}");
             }
         }
         assert!(Context::from_wire(&report().to_wire(), &ours).is_err());

@@ -115,13 +115,13 @@ pub fn named_identity(metadata: &MetadataMap, caller: Caller) -> Result<Option<C
 /// `WRONG_CLUSTER`, with the remedy.
 pub fn check_identity(settings: Option<Settings>, metadata: &MetadataMap) -> Result<(), Status> {
     let ours = settings.map_or("none".to_owned(), |settings| settings.identity.to_string());
-    if let Some(meant) = named_identity(metadata, Caller::Cluster)?
-        && settings.is_none_or(|settings| settings.identity != meant)
+    if let Some(expected) = named_identity(metadata, Caller::Cluster)?
+        && settings.is_none_or(|settings| settings.identity != expected)
     {
         return Err(refusal(
             ErrorReason::WrongCluster,
             format!(
-                "the call is for the cluster with identity {meant}, and this one has {ours}: it formed anew or was restored, and \
+                "the call is for the cluster with identity {expected}, and this one has {ours}: it formed anew or was restored, and \
                  may lack decisions of the expected cluster; nothing was started"
             ),
         ));

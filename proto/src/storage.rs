@@ -392,12 +392,12 @@ fn command_from_disk(command: disk::Command) -> Result<Command, MalformedMessage
             keys: release
                 .keys
                 .iter()
-                .map(|stood| {
+                .map(|released| {
                     let slot = KeySlot {
-                        key: IdempotencyKey::new(&stood.key)?,
-                        client: client_from_disk(&stood.client)?,
+                        key: IdempotencyKey::new(&released.key)?,
+                        client: client_from_disk(&released.client)?,
                     };
-                    Ok((slot, transaction_from_disk(&stood.transaction)?))
+                    Ok((slot, transaction_from_disk(&released.transaction)?))
                 })
                 .collect::<Result<_, MalformedMessage>>()?,
         },

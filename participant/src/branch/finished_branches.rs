@@ -22,11 +22,15 @@ pub(crate) struct FinishedBranches {
     ended: Arc<EndedTransactions>,
     options: Arc<ParticipantOptions>,
     lifecycle: Arc<Lifecycle>,
-    writing: DiskExecutor,
+    disk_executor: DiskExecutor,
 }
 
 impl FinishedBranches {
-    pub(crate) fn new(branches: &Arc<Branches>, dependencies: &Dependencies, writing: DiskExecutor) -> Self {
+    pub(crate) fn new(
+        branches: &Arc<Branches>,
+        dependencies: &Dependencies,
+        disk_executor: DiskExecutor,
+    ) -> Self {
         Self {
             branches: Arc::clone(branches),
             store: Arc::clone(&dependencies.store),
@@ -35,7 +39,7 @@ impl FinishedBranches {
             ended: Arc::clone(&dependencies.ended),
             options: Arc::clone(&dependencies.options),
             lifecycle: Arc::clone(&dependencies.lifecycle),
-            writing,
+            disk_executor,
         }
     }
 
@@ -58,7 +62,7 @@ impl FinishedBranches {
     async fn flush_all(&self) -> Result<(), StopReason> {
         loop {
             let flushing = Arc::clone(&self.store);
-            let transactions = run_blocking(self.writing, move || flushing.flush_finished()).await?;
+            let transactions = run_blocking(self.disk_executor, move || flushing.flush_finished()).await?;
             if transactions.is_empty() {
                 return Ok(());
             }
@@ -120,7 +124,7 @@ impl FinishedBranches {
         let mut from = Some(Vec::new());
         while let Some(key) = from {
             let dropping = Arc::clone(store);
-            from = run_blocking(self.writing, move || dropping.drop_closed(&key)).await?;
+            from = run_blocking(self.disk_executor, move || dropping.drop_closed(&key)).await?;
         }
         store.release_closed();
         Ok(())

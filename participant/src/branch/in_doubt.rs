@@ -13,7 +13,7 @@ use unanimo_proto::Inquiry;
 pub(crate) struct BranchesInDoubt {
     /// Time in doubt before the first inquiry.
     inquiry_after: Duration,
-    /// The moment from which the schedule counts.
+    /// The origin of the schedule's times.
     started: Instant,
     state: Mutex<State>,
     arrived: Notify,

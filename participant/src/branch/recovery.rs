@@ -54,7 +54,7 @@ impl BranchRecovery {
         if let Some(shared) = self.calls.shared() {
             // The database keeps the holds, and other running processes may serve the promises.
             let state = self.calls.attend(shared, &self.options.address).await?;
-            shared.take(&state);
+            shared.update_progress(&state);
             self.branches.raise_watermark(state.closed);
             return Some(Ok(Vec::new()));
         }

@@ -116,9 +116,9 @@ impl Branches {
         }
         let entry = match shard.entry(transaction) {
             btree_map::Entry::Occupied(known) => known.into_mut(),
-            btree_map::Entry::Vacant(place) => match self.store.branch(transaction) {
-                Ok(Some(branch)) => place.insert(Box::new(Entry::new(branch, true))),
-                Ok(None) => place.insert(Box::new(Entry::new(Branch::unknown(transaction), false))),
+            btree_map::Entry::Vacant(vacant) => match self.store.branch(transaction) {
+                Ok(Some(branch)) => vacant.insert(Box::new(Entry::new(branch, true))),
+                Ok(None) => vacant.insert(Box::new(Entry::new(Branch::unknown(transaction), false))),
                 Err(reason) => {
                     self.lifecycle.stop(reason.clone());
                     return requester.refuse(Refusal::Stopped(reason));

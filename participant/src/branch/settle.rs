@@ -132,7 +132,8 @@ impl SetAsideBranches {
             // Precedes the record, because a start refuses a committed transaction that the resource manager still lists.
             self.calls.settle(transaction, settlement).await?;
         }
-        // An Aborted record is usually not synced (R4). Here it is, or an operator would have to settle the branch again after a crash.
+        // Syncs even an Aborted record, which usually needs no sync (R4). Otherwise an operator would have to settle the branch again after
+        // a crash.
         if let Some(decision) = decision {
             self.calls.share_settled(&decision.end).await?;
             if let Err(reason) = self.store.record_end(&decision.end).await {

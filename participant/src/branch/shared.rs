@@ -85,7 +85,7 @@ impl SharedBranches {
     /// Whether the shared journal has to be read before the input. A local tombstone says nothing about other processes, and a local
     /// promise may be [outdated](Self::is_outdated).
     fn needs_lookup(&self, transaction: TransactionId, input: &BranchInput) -> bool {
-        let (asks, is_vote) = match input {
+        let (needs_lookup_if_unknown, is_vote) = match input {
             BranchInput::Commit { .. } | BranchInput::Abort => (true, false),
             // A Prepare with an operation needs no lookup, because running the operation locks the transaction in the database.
             BranchInput::Prepare(request) => (request.operation.is_none(), true),
@@ -99,10 +99,10 @@ impl SharedBranches {
         };
         self.branches.inspect(transaction, |entry| {
             let Some(entry) = entry else {
-                return asks || matches!(self.store.branch(transaction), Ok(Some(_)));
+                return needs_lookup_if_unknown || matches!(self.store.branch(transaction), Ok(Some(_)));
             };
             match entry.branch.phase() {
-                BranchPhase::Unknown => asks,
+                BranchPhase::Unknown => needs_lookup_if_unknown,
                 // Another process may hold joined work, or have promised.
                 BranchPhase::Finished(Finish::Aborted { .. } | Finish::ReadOnly { .. }) => true,
                 BranchPhase::Joining { done: None, .. } => !is_vote,
@@ -162,17 +162,18 @@ impl SharedBranches {
             match self.calls.find(shared, transaction).await? {
                 JournaledBranch::Held { by } => {
                     let is_own = by.is_none();
-                    let passed_on = match by {
+                    let peer_answer = match by {
                         Some(address) => shared.peers.forward(&address, transaction, input).await,
                         None => None,
                     };
                     // The local operation has to be aborted, too.
-                    let ends_here = matches!(input, BranchInput::Abort) && self.is_in_flight(transaction);
-                    if ends_here && (is_own || passed_on.is_some()) {
+                    let must_abort_locally =
+                        matches!(input, BranchInput::Abort) && self.is_in_flight(transaction);
+                    if must_abort_locally && (is_own || peer_answer.is_some()) {
                         return Some(None);
                     }
-                    if passed_on.is_some() {
-                        return Some(passed_on);
+                    if peer_answer.is_some() {
+                        return Some(peer_answer);
                     }
                     // The holder is this process, or has not answered. If it has died, its lock lasts until the database ends its session.
                     self.supervisor.wait(POLL_INTERVAL).await?;

@@ -193,12 +193,12 @@ impl Registrar {
         let pause = self.options.retry_pause_max.saturating_mul(CHECK_INTERVAL_FACTOR);
         let address = self.options.address.parse::<Address>();
         let is_unspecified = address.is_ok_and(|address| address.is_unspecified());
-        let mut early = Backoff::new(INITIAL_BACKOFF, pause);
+        let mut other_cluster_backoff = Backoff::new(INITIAL_BACKOFF, pause);
         loop {
             tokio::select! {
                 () = self.lifecycle.stopping() => return,
                 () = tokio::time::sleep(self.jitter.of(pause)) => {}
-                () = called_by_other_cluster(&self.lifecycle, &mut early, &self.jitter) => {}
+                () = called_by_other_cluster(&self.lifecycle, &mut other_cluster_backoff, &self.jitter) => {}
             }
             // The leader of a cluster without an identity may register the caller's host in place of `0.0.0.0`, and then refuse a
             // repeated registration as outdated, because its address differs.
@@ -246,7 +246,7 @@ impl Registrar {
                         return self.lifecycle.stop(reason);
                     }
                     self.identity.set(identity);
-                    early.reset();
+                    other_cluster_backoff.reset();
                 }
                 Ok(_) => self.ended.confirm(ended),
                 // The registration stays valid, and the error does not prove a replacement.

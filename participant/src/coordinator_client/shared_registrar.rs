@@ -75,10 +75,10 @@ impl SharedRegistrar {
     async fn keep_registered(&self) {
         let (mut registered, mut refusals) = (None, Refusals::default());
         let mut backoff = Backoff::new(INITIAL_BACKOFF, self.options.retry_pause_max);
-        let mut early = Backoff::new(INITIAL_BACKOFF, self.check_after());
+        let mut other_cluster_backoff = Backoff::new(INITIAL_BACKOFF, self.check_interval());
         let mut cluster = self.identity.known();
         loop {
-            let pause = match self.attend(&mut registered, &mut refusals).await {
+            let pause = match self.heartbeat_and_register(&mut registered, &mut refusals).await {
                 HeartbeatOutcome::Registered => {
                     backoff.reset();
                     HEARTBEAT_INTERVAL
@@ -88,23 +88,23 @@ impl SharedRegistrar {
             };
             let known = self.identity.known();
             if known != cluster {
-                early.reset();
+                other_cluster_backoff.reset();
                 cluster = known;
             }
             tokio::select! {
                 () = self.with_heartbeats(tokio::time::sleep(pause)) => {}
-                () = called_by_other_cluster(&self.lifecycle, &mut early, &self.jitter) => registered = None,
+                () = called_by_other_cluster(&self.lifecycle, &mut other_cluster_backoff, &self.jitter) => registered = None,
             }
         }
     }
 
     /// Interval after which the process checks its registration again.
-    fn check_after(&self) -> Duration {
+    fn check_interval(&self) -> Duration {
         self.options.retry_pause_max.saturating_mul(CHECK_INTERVAL_FACTOR)
     }
 
     /// Sends a heartbeat, and registers the participant if that is due.
-    async fn attend(
+    async fn heartbeat_and_register(
         &self,
         registered: &mut Option<LastRegistration>,
         refusals: &mut Refusals,
@@ -115,7 +115,7 @@ impl SharedRegistrar {
         let generation = state.witness.generation;
         let is_known = registered.as_ref().is_some_and(|last| {
             let is_same = last.generation == generation && last.addresses == state.addresses;
-            is_same && state.is_confirmed && last.at.elapsed() < self.check_after()
+            is_same && state.is_confirmed && last.at.elapsed() < self.check_interval()
         });
         if !is_known {
             let witness = match state.is_confirmed {
@@ -187,13 +187,13 @@ impl SharedRegistrar {
         };
         self.is_failing.store(false, Ordering::Relaxed);
         let generation = state.witness.generation;
-        if self.shared.take(&state) {
+        if self.shared.update_progress(&state) {
             self.lifecycle.unregister();
             tracing::warn!(%participant, %generation, "the database server has restarted, its tables were restored or rewritten, or no process was connected; registering its data again");
         }
         self.branches.raise_watermark(state.closed);
         if state.identity.is_some() {
-            self.belong_to(state.identity);
+            self.set_identity(state.identity);
         }
         if state.is_confirmed && !self.lifecycle.is_registered() {
             self.lifecycle.register();
@@ -215,8 +215,8 @@ impl SharedRegistrar {
         let confirm = || journal.confirm(generation, identity);
         self.supervisor.retry_until_done("confirm", confirm).await?;
         log_cluster_replacement(&self.options, &self.identity, identity);
-        self.belong_to(identity);
-        // The database server may have restarted meanwhile. Then the next round registers its data again.
+        self.set_identity(identity);
+        // If the database server has restarted meanwhile, the next round registers the new generation.
         let is_current = self.shared.generation() == generation;
         if is_current && !self.lifecycle.is_registered() {
             let participant = &self.options.name;
@@ -227,7 +227,7 @@ impl SharedRegistrar {
     }
 
     /// Sets the identity of the cluster whose calls are accepted.
-    fn belong_to(&self, identity: Option<ClusterIdentity>) {
+    fn set_identity(&self, identity: Option<ClusterIdentity>) {
         if self.identity.known() != identity {
             self.branches.mark_promises_outdated();
         }

@@ -102,7 +102,7 @@ impl ExpiredHolds {
             if running(&attempts) + kept_free >= self.parallel {
                 break;
             }
-            let releasing = succeeds(participant.clone(), hold.clone(), release(hold.clone()));
+            let releasing = await_release(participant.clone(), hold.clone(), release(hold.clone()));
             let begun = Instant::now();
             let releasing = tokio::spawn(releasing);
             let task = releasing.abort_handle();
@@ -129,7 +129,8 @@ fn running(attempts: &BTreeMap<HoldId, ExpiryTask>) -> usize {
     attempts.values().filter(|attempt| attempt.is_running()).count()
 }
 
-async fn succeeds(
+/// Returns whether the release has succeeded, and logs its error.
+async fn await_release(
     participant: ParticipantId,
     hold: HoldId,
     releasing: impl Future<Output = Result<bool, ResourceError>>,

@@ -173,14 +173,14 @@ impl Assembly {
             recovered.collect(),
             failed_before,
         ));
-        let (max_backoff, writing) = (options.retry_pause_max, self.parts.writing);
+        let (max_backoff, disk_executor) = (options.retry_pause_max, self.parts.writing);
         let supervisor = Arc::new(CallSupervisor::new(
             lifecycle,
             &counters,
             jitter,
             max_backoff,
             store,
-            writing,
+            disk_executor,
         ));
         let restorer = Arc::new(HoldRestorer::new(&self.manager, &supervisor, &stuck, lifecycle));
         let (manager, shared) = (Arc::clone(&self.manager), self.shared_calls.clone());
@@ -250,7 +250,7 @@ impl Assembly {
             clock: self.parts.clock,
             client: self.client,
             identity: self.identity,
-            writing: self.parts.writing,
+            disk_executor: self.parts.writing,
             tasks: dependencies.tasks,
             promises: Mutex::new(Some(storage.replayed.in_doubt)),
             recovered: watch::Sender::new(false),

@@ -31,8 +31,8 @@ impl Participant {
     /// The shutdown signal for an application that runs its own server, with the participant's [`service`](Self::service) among its gRPC
     /// services. When `signal` resolves or the participant fails, the returned future shuts the participant down, and then resolves.
     ///
-    /// A server waits for its connections to close, and coordinators keep theirs open until the participant has stopped. So a server that
-    /// is told to stop before the participant never finishes its shutdown.
+    /// A server waits for its connections to close, and coordinators keep theirs open until the participant has stopped. So if the server's
+    /// shutdown begins without the participant's, it never finishes.
     ///
     /// ```no_run
     /// # async fn serve(participant: unanimo_participant::Participant) -> Result<(), tonic::transport::Error> {
@@ -114,7 +114,8 @@ impl Inner {
     async fn end(&self, writers: RunningWriter) {
         let shutdown_timeout = self.options.shutdown_patience;
         self.drain(Instant::now() + shutdown_timeout).await;
-        // No later start knows joined work, and a resource manager that outlives the participant would keep its locks.
+        // Joined work is not in the journal, so no later start would abort it, and a resource manager that outlives the participant would
+        // keep its locks.
         if self.lifecycle.check_running().is_ok() {
             self.branches.abort_joined();
         }
@@ -139,7 +140,8 @@ impl Inner {
         self.branches.confirm_recorded();
         if self.lifecycle.check_running().is_ok() {
             let store = Arc::clone(&self.store);
-            if let Err(reason) = run_blocking(self.writing, move || store.flush_and_checkpoint()).await {
+            if let Err(reason) = run_blocking(self.disk_executor, move || store.flush_and_checkpoint()).await
+            {
                 self.lifecycle.stop(reason);
             }
         }

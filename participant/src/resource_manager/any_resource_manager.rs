@@ -7,7 +7,7 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use unanimo_core::TransactionId;
 
-use super::api::{Durable, LockHolder, Preparation, ResourceManager, Settlement, listed};
+use super::api::{Durable, LockHolder, Preparation, ResourceManager, Settlement, list_prepared};
 use crate::ResourceError;
 use crate::shared_journal::SharedJournal;
 
@@ -107,7 +107,7 @@ impl<R: ResourceManager> AnyResourceManager for R {
     }
 
     fn prepared(&self) -> BoxFuture<'_, Result<Option<Vec<TransactionId>>, ResourceError>> {
-        listed(self).boxed()
+        list_prepared(self).boxed()
     }
 
     fn forget<'a>(&'a self, transactions: &'a [TransactionId]) -> BoxFuture<'a, Result<(), ResourceError>> {

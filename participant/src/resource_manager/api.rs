@@ -180,8 +180,8 @@ pub enum LockHolder {
 ///   error 1205 is a `No`, after `XA END` and `XA ROLLBACK`, and so are 1213 and 1020.
 ///
 /// With either database a crash may come after the server has prepared and before the participant has its
-/// record. No Yes was sent then; [`prepared`](Self::prepared) finds the transaction at the next start, and it
-/// is aborted when the participant is registered. **Without `prepared` it keeps its locks for ever.**
+/// record. In that case no Yes was sent. [`prepared`](Self::prepared) finds the transaction at the next start, and the participant aborts
+/// it after registering. **Without `prepared` the transaction keeps its locks for ever.**
 pub trait ResourceManager: Send + Sync + 'static {
     /// Executes the operation without committing it: checks it, takes locks or holds, and returns whether it can be committed. Other
     /// transactions must not see its effects yet. It has to return within a bounded time: see [above](Self#waiting-for-locks).
@@ -320,8 +320,8 @@ pub trait ResourceManager: Send + Sync + 'static {
 
     /// Receives committed transactions for which no call will follow, even after a restart: the cluster refuses any copy of the
     /// participant's data that lacks these commits. A resource manager that stores a mark for each commit, to detect duplicates, can delete
-    /// these marks. Called about every [30 times `retry_pause_max`](crate::ParticipantOptions::retry_pause_max). No other call waits for
-    /// it.
+    /// these marks. Called about every [30 times `retry_pause_max`](crate::ParticipantOptions::retry_pause_max), or soon after the commits
+    /// if the journal is shared. No other call waits for it.
     ///
     /// Transactions that end just before a crash or a shutdown are left out. So at the first call after a restart, delete all marks from
     /// earlier runs, except those of transactions that were passed to [`restore`](Self::restore).
@@ -385,7 +385,7 @@ thread_local! {
 }
 
 /// The transactions that the resource manager keeps prepared; `None` if it does not implement [`ResourceManager::prepared`].
-pub(super) async fn listed(
+pub(super) async fn list_prepared(
     manager: &impl ResourceManager,
 ) -> Result<Option<Vec<TransactionId>>, ResourceError> {
     let mut listing = pin!(manager.prepared());

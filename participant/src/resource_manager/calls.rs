@@ -71,7 +71,7 @@ impl ResourceCalls {
         self.shared.as_ref()
     }
 
-    /// Calls `prepare`. None if the participant stops; the result is unknown then.
+    /// Calls `prepare`. None if the participant stops, which leaves the result unknown.
     pub(crate) async fn prepare(
         &self,
         transaction: TransactionId,
@@ -130,8 +130,7 @@ impl ResourceCalls {
         }))
     }
 
-    /// Calls `extend`. After a No the caller aborts the whole branch. None if the participant stops; the result is unknown
-    /// then.
+    /// Calls `extend`. After a No the caller aborts the whole branch. None if the participant stops, which leaves the result unknown.
     pub(crate) async fn extend(
         &self,
         transaction: TransactionId,
@@ -166,7 +165,7 @@ impl ResourceCalls {
         })
     }
 
-    /// Calls `vote` for a branch that has holds. None if the participant stops; the result is unknown then.
+    /// Calls `vote` for a branch that has holds. None if the participant stops, which leaves the result unknown.
     pub(crate) async fn vote(&self, transaction: TransactionId, held: Bytes) -> Option<Resolution> {
         let redo = held.clone();
         let call = async { self.manager.vote(transaction, redo).await };

@@ -47,12 +47,12 @@ impl PendingSync {
 
     /// Resolves when a commit is pending.
     pub(crate) async fn begin_batch(&self) {
-        self.reach(1).await;
+        self.wait_for_count(1).await;
     }
 
     /// Resolves when the pending commits fill a batch.
     pub(crate) async fn fill_batch(&self) {
-        self.reach(self.full_batch).await;
+        self.wait_for_count(self.full_batch).await;
     }
 
     /// Takes the lock that serializes calls of `sync`. The caller holds it until it has stepped the state machines of the synced branches.
@@ -60,7 +60,7 @@ impl PendingSync {
         self.syncing.lock().await
     }
 
-    async fn reach(&self, count: usize) {
+    async fn wait_for_count(&self, count: usize) {
         while self.lock().len() < count {
             self.more.notified().await;
         }

@@ -1,9 +1,9 @@
 //! Restores the holds of prepared branches, before any traffic (R3).
 //!
 //! The participant cannot tell a storage outage from a hold that can never be restored, unless the resource manager reports a lost promise.
-//! Without that report, it admits new operations despite a branch's missing holds only if `restore` fails for that branch at two starts and
-//! succeeds for another branch. While no branch can be restored, operations of new transactions are refused: they could take held
-//! resources.
+//! Without that report, the participant admits new operations despite a branch's missing holds only if `restore` has failed for that branch
+//! at two starts, and has succeeded for another branch. While no branch can be restored, operations of new transactions are refused: they
+//! could take held resources.
 
 use std::sync::Arc;
 

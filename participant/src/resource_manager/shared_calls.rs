@@ -56,7 +56,7 @@ impl SharedCalls {
     }
 
     /// Updates the progress from the state that the processes share. True if the generation has changed.
-    pub(crate) fn take(&self, state: &SharedState) -> bool {
+    pub(crate) fn update_progress(&self, state: &SharedState) -> bool {
         let mut progress = self.progress();
         progress.closed = progress.closed.max(state.closed);
         let is_new = progress.reached.generation != state.witness.generation;

@@ -20,7 +20,7 @@ use crate::statistics::Counters;
 use crate::storage::Store;
 use crate::{DiskExecutor, ResourceError, StopReason};
 
-/// Initial backoff: short, because a lock may be released any moment.
+/// Initial backoff: short, because a lock may be released soon.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(10);
 
 /// Maximum length of the reason of a No, which is stored in the journal and the branch table, and sent to the
@@ -61,7 +61,7 @@ pub(crate) struct CallSupervisor {
     jitter: Arc<Jitter>,
     max_backoff: Duration,
     store: Arc<Store>,
-    writing: DiskExecutor,
+    disk_executor: DiskExecutor,
 }
 
 impl CallSupervisor {
@@ -71,7 +71,7 @@ impl CallSupervisor {
         jitter: &Arc<Jitter>,
         max_backoff: Duration,
         store: &Arc<Store>,
-        writing: DiskExecutor,
+        disk_executor: DiskExecutor,
     ) -> Self {
         Self {
             lifecycle: Arc::clone(lifecycle),
@@ -81,7 +81,7 @@ impl CallSupervisor {
             jitter: Arc::clone(jitter),
             max_backoff,
             store: Arc::clone(store),
-            writing,
+            disk_executor,
         }
     }
 
@@ -142,7 +142,7 @@ impl CallSupervisor {
     /// Records failures of branches from earlier generations, so that each branch stops the participant once, and not at every start.
     pub(super) async fn record_failures(&self, failures: Vec<(TransactionId, String)>) {
         let store = Arc::clone(&self.store);
-        let noted = run_blocking(self.writing, move || {
+        let noted = run_blocking(self.disk_executor, move || {
             let failures = failures.into_iter();
             store.record_failures(failures.map(|(transaction, error)| (transaction, truncated(error))))
         });
@@ -154,7 +154,8 @@ impl CallSupervisor {
     /// Removes the record of a resolved failure, so that the branch's next failure counts as its first, and stops the start.
     pub(super) async fn remove_failure(&self, transaction: TransactionId) {
         let store = Arc::clone(&self.store);
-        if let Err(error) = run_blocking(self.writing, move || store.remove_failure(transaction)).await {
+        if let Err(error) = run_blocking(self.disk_executor, move || store.remove_failure(transaction)).await
+        {
             tracing::warn!(%transaction, %error, "cannot remove the record of an earlier failure");
         }
     }

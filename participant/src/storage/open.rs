@@ -59,7 +59,7 @@ fn open_from(
         Ok(_) | Err(_) => false,
     };
     let position = |position: Position| Sequence::new(position.0);
-    let known = bookmark.map(|bookmark| ReplayHint {
+    let hint = bookmark.map(|bookmark| ReplayHint {
         from: position(bookmark.read_from),
         also: bookmark.promises.iter().copied().map(position).collect(),
         released: position(bookmark.released),
@@ -78,7 +78,7 @@ fn open_from(
     let opened = Journal::open_as_known(
         Arc::clone(disk),
         journal_options(options),
-        known.as_ref(),
+        hint.as_ref(),
         &mut take,
     );
     let (journal, writer, unread) = match (opened, refused) {

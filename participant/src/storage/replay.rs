@@ -33,7 +33,7 @@ pub(crate) struct Replay<'a> {
     /// The last record that the table covered when the replay began.
     covered: Sequence,
     /// The position of the bookmark, which covers all earlier records except those of branches in doubt.
-    known: Sequence,
+    bookmark_position: Sequence,
     recovery: Recovery,
     /// Number of records read since the last fold.
     unfolded: usize,
@@ -71,7 +71,7 @@ impl<'a> Replay<'a> {
             name,
             table,
             covered: table.covered()?,
-            known: bookmark.map_or(Sequence::BEFORE_FIRST, |bookmark| {
+            bookmark_position: bookmark.map_or(Sequence::BEFORE_FIRST, |bookmark| {
                 Sequence::new(bookmark.position.0)
             }),
             recovery: Recovery::default(),
@@ -88,8 +88,9 @@ impl<'a> Replay<'a> {
         let (owner, record) =
             decode_participant_record(bytes).map_err(|source| StartError::Unreadable { sequence, source })?;
         self.last = sequence;
-        let (position, is_known) = (Position(sequence.get()), sequence <= self.known);
-        if !is_known {
+        let (position, is_covered_by_bookmark) =
+            (Position(sequence.get()), sequence <= self.bookmark_position);
+        if !is_covered_by_bookmark {
             self.check_order(owner.as_ref(), &record)?;
             self.checkpoint_state.apply(sequence, &record);
         }
@@ -97,7 +98,7 @@ impl<'a> Replay<'a> {
             Record::Started { .. } | Record::Registered { .. } | Record::Closed { .. } => return Ok(()),
             Record::Prepared(transaction, _) => self.retention.note_prepared(position, *transaction),
             Record::Committed { transaction, .. } | Record::Aborted { transaction, .. } => {
-                if !is_known {
+                if !is_covered_by_bookmark {
                     self.retention.note_ended(position, *transaction);
                     self.checkpoint_state.advance(sequence);
                 }

@@ -79,7 +79,7 @@ impl Store {
             finished: Notify::new(),
             prepared: Notify::new(),
         };
-        // Lets the next start skip the same records, even if this process ends soon.
+        // Lets the next start skip the records that this start has replayed, even if this process ends soon.
         store.put_bookmark()?;
         Ok((store, writer, replayed))
     }
@@ -269,8 +269,8 @@ impl Store {
     }
 
     /// Makes the watermark durable, before any record below it is forgotten (R7). Call it only after the cluster has confirmed this start.
-    /// The Registered record then precedes the watermark's record, so the journal still determines the position for the next registration
-    /// after the records before the watermark's record, or more, are released (R11).
+    /// That order puts the Registered record before the watermark's record, so the journal still determines the position for the next
+    /// registration after earlier records are released (R11).
     pub(crate) async fn close_below(
         &self,
         cluster: &ClusterId,

@@ -89,26 +89,26 @@ impl TableQueue {
         name: &ParticipantId,
         released: Sequence,
     ) -> Option<Bookmark> {
-        let (known, state) = (
+        let (covered, state) = (
             self.retention.covered_part()?,
             self.checkpoint_state.at_last_end(),
         );
         let closed = state.closed;
         // Caps the released position at the last outcome record. The journal may never record a release that goes further, and a start has
         // to read the records that such a release would cover.
-        let released = Position(released.get()).min(known.position);
+        let released = Position(released.get()).min(covered.position);
         Some(Bookmark {
             cluster: cluster.clone(),
             participant: name.clone(),
-            position: known.position,
-            transaction: known.transaction,
+            position: covered.position,
+            transaction: covered.transaction,
             generation: state.generation,
             identity: state.identity,
             reach: state.reach.position(),
             closed: closed.map(|closed| (closed.below, closed.position)),
-            read_from: known.read_from,
-            promises: known.promises,
-            ends: known.ends,
+            read_from: covered.read_from,
+            promises: covered.promises,
+            ends: covered.ends,
             released,
         })
     }

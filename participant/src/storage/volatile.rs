@@ -1,5 +1,5 @@
-//! Storage for a participant whose journal is in its service's database. The driver writes to it as to any other storage, but it keeps only
-//! the most recent outcomes of branches, as hints.
+//! Storage for a participant whose journal is in its service's database. The participant writes to this storage as usual, but the storage
+//! keeps only the most recent outcomes of branches, as hints.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -473,7 +473,7 @@ async fn a_replaced_process_stops_with_the_reason() {
 async fn a_participant_follows_a_restored_cluster_at_its_first_call() {
     let world = World::new();
     let [lost, restored] = [1, 2].map(ClusterIdentity::from_u128);
-    world.coordinator.belong_to(lost);
+    world.coordinator.set_identity(lost);
     let mut options = world.options();
     // No periodic registration runs during the test.
     options.retry_pause_max = Duration::from_secs(3600);
@@ -491,7 +491,7 @@ async fn a_participant_follows_a_restored_cluster_at_its_first_call() {
             .await
     };
     prepare_as_lost(promised).await.unwrap();
-    world.coordinator.belong_to(restored);
+    world.coordinator.set_identity(restored);
     let status = peer.commit_with_identity(restored, promised).await.unwrap_err();
     assert_eq!(reason(&status), Some(ErrorReason::WrongCluster));
     let options = world.options();
@@ -514,13 +514,13 @@ async fn a_participant_follows_a_restored_cluster_at_its_first_call() {
 
 #[tokio::test]
 async fn a_participant_stops_when_all_coordinators_are_foreign_but_not_for_one() {
-    for strays in [1, 2] {
+    for foreign_nodes in [1, 2] {
         let (world, other) = (World::new(), FakeCoordinator::start());
         let coordinators = [&world.coordinator, &other];
-        for stray in &coordinators[..strays] {
-            stray.refuse_registration(Some(ErrorReason::WrongCluster));
+        for foreign in &coordinators[..foreign_nodes] {
+            foreign.refuse_registration(Some(ErrorReason::WrongCluster));
         }
-        if strays == 1 {
+        if foreign_nodes == 1 {
             // Otherwise the participant may register before it has called the node of the other cluster.
             other.refuse_registration(Some(ErrorReason::NoLeader));
         }
@@ -528,7 +528,7 @@ async fn a_participant_stops_when_all_coordinators_are_foreign_but_not_for_one()
         options.coordinators = coordinators.map(|node| node.address.clone()).into();
         let participant = world.try_start(options).await.unwrap();
         let all_asked = || coordinators.iter().all(|node| !node.registrations().is_empty());
-        if strays == 1 {
+        if foreign_nodes == 1 {
             eventually("both nodes were called", all_asked).await;
             other.refuse_registration(None);
             eventually("registered", || participant.statistics().registered).await;
@@ -567,15 +567,15 @@ async fn a_participant_stops_after_many_refusals_of_its_first_registration() {
 
 #[tokio::test]
 async fn a_foreign_coordinator_does_not_stop_the_participant_while_the_others_have_no_leader() {
-    let (world, stray) = (World::new(), FakeCoordinator::start());
-    stray.refuse_registration(Some(ErrorReason::WrongCluster));
+    let (world, foreign) = (World::new(), FakeCoordinator::start());
+    foreign.refuse_registration(Some(ErrorReason::WrongCluster));
     world.coordinator.refuse_registration(Some(ErrorReason::NoLeader));
     let mut options = world.options();
-    options.coordinators = [&stray, &world.coordinator]
+    options.coordinators = [&foreign, &world.coordinator]
         .map(|node| node.address.clone())
         .into();
     let participant = world.try_start(options).await.unwrap();
-    eventually("retries", || stray.registrations().len() > 3).await;
+    eventually("retries", || foreign.registrations().len() > 3).await;
     world.coordinator.refuse_registration(None);
     eventually("registered", || participant.statistics().registered).await;
 }

@@ -48,7 +48,7 @@ async fn promise(peer: &Peer, n: u128) -> Result<(), Status> {
     Ok(())
 }
 
-async fn committed(peer: &Peer, n: u128) -> Result<(), Status> {
+async fn promise_and_commit(peer: &Peer, n: u128) -> Result<(), Status> {
     promise(peer, n).await?;
     peer.commit(transaction(n)).await
 }
@@ -102,7 +102,7 @@ async fn the_journal_releases_closed_branches_but_never_a_promise() {
     let mut world = World::new();
     let (participant, peer) = world.start_with(options(&world)).await;
     for n in 1..100 {
-        committed(&peer, n).await.unwrap();
+        promise_and_commit(&peer, n).await.unwrap();
     }
     promise(&peer, 100).await.unwrap();
     for n in 101..2200 {
@@ -161,7 +161,7 @@ async fn a_forgotten_transaction_that_the_resource_manager_holds_is_not_rolled_b
     let world = World::new();
     let (participant, peer) = world.start_with(options(&world)).await;
     let (done, tombstone) = (transaction(1), transaction(300));
-    committed(&peer, 1).await.unwrap();
+    promise_and_commit(&peer, 1).await.unwrap();
     eventually("remembered", || remembered(&world) == [done].into()).await;
     send_watermark(&peer, 100).await.unwrap();
     eventually("forgotten", || remembered(&world).is_empty()).await;

@@ -85,9 +85,9 @@ async fn a_reply_reports_the_joined_branch() {
     assert_eq!(world.recorder.holds(), [tx.transaction()]);
     assert_eq!(tx.doom(), None);
     assert_eq!(tx.commit(TIMEOUT).await.unwrap(), Decision::Commit);
-    let asked = world.coordinator.commits();
-    assert_eq!(asked.len(), 1);
-    assert_eq!(asked[0].participants, ["stock"]);
+    let commits = world.coordinator.commits();
+    assert_eq!(commits.len(), 1);
+    assert_eq!(commits[0].participants, ["stock"]);
     // Checks that the committed transaction sent no abort: that abort would arrive before the abort of a later transaction.
     let later = begin(&world).await;
     call(later.layer(), &participant, "yes").await;
@@ -270,14 +270,14 @@ async fn an_operation_that_its_method_does_not_await_dooms_the_transaction() {
     let (participant, _) = world.start().await;
     world.recorder.hold(Call::Prepare);
     let tx = begin(&world).await;
-    let hasty = service_fn(|request: Request<&'static str>| async move {
+    let cancelling_service = service_fn(|request: Request<&'static str>| async move {
         let enlistment = request.extensions().get::<Enlistment>().cloned().unwrap();
         let joining = enlistment.join(Bytes::from("yes"));
         // The operation begins, and is then dropped.
         assert!(futures::poll!(Box::pin(joining)).is_pending());
         Ok::<_, Infallible>(Response::new(String::new()))
     });
-    let mut channel = tx.channel(JoinLayer::new(&participant).layer(hasty));
+    let mut channel = tx.channel(JoinLayer::new(&participant).layer(cancelling_service));
     channel
         .ready()
         .await
@@ -384,7 +384,7 @@ async fn after_the_deadline_no_call_is_sent() {
     tokio::time::advance(TIMEOUT).await;
     let response = call(tx.layer(), &participant, "yes").await;
     assert_eq!(refused(&response), Some(ErrorReason::BadContext));
-    // The client refuses; the service has seen nothing.
+    // The client refuses the call before it reaches the service.
     assert_eq!(participant.statistics().bad_contexts, 0);
     assert_eq!(world.recorder.calls(), []);
 }
@@ -396,13 +396,13 @@ async fn a_join_after_the_reply_is_refused() {
     let tx = begin(&world).await;
     let (sender, enlistment) = tokio::sync::oneshot::channel();
     let sender = std::sync::Mutex::new(Some(sender));
-    let keeps = service_fn(move |request: Request<&'static str>| {
+    let leaking_service = service_fn(move |request: Request<&'static str>| {
         let enlistment = request.extensions().get::<Enlistment>().cloned().unwrap();
         let sender = sender.lock().unwrap().take().unwrap();
         assert!(sender.send(enlistment).is_ok());
         async { Ok::<_, Infallible>(Response::new(String::new())) }
     });
-    let mut channel = tx.channel(JoinLayer::new(&participant).layer(keeps));
+    let mut channel = tx.channel(JoinLayer::new(&participant).layer(leaking_service));
     channel
         .ready()
         .await

@@ -108,8 +108,8 @@ async fn joined_work_is_aborted_at_its_deadline() {
     let brief = context(&world, short, Duration::from_secs(5));
     participant.join(&brief, Bytes::from("yes")).await.unwrap();
     // A context cannot ask for more time than the participant allows.
-    let greedy = context(&world, long, Duration::MAX);
-    participant.join(&greedy, Bytes::from("yes")).await.unwrap();
+    let unlimited = context(&world, long, Duration::MAX);
+    participant.join(&unlimited, Bytes::from("yes")).await.unwrap();
     world.recorder.hold(Call::Prepare);
     let late = context(&world, slow, Duration::from_secs(5));
     let late = participant.join(&late, Bytes::from("yes")).await.unwrap_err();
@@ -183,8 +183,8 @@ async fn a_branch_with_an_operation_in_flight_votes_no() {
     let tx = transaction(1);
     join(&world, &participant, tx, "yes").await.unwrap();
     world.recorder.hold(Call::Extend);
-    let (world_too, participant_too) = (world.clone(), participant.clone());
-    let joining = tokio::spawn(async move { join(&world_too, &participant_too, tx, "yes").await });
+    let (task_world, task_participant) = (world.clone(), participant.clone());
+    let joining = tokio::spawn(async move { join(&task_world, &task_participant, tx, "yes").await });
     eventually("extending", || world.recorder.count(Call::Extend, tx) == 1).await;
     let busy = join(&world, &participant, tx, "yes").await.unwrap_err();
     assert!(
@@ -232,7 +232,7 @@ async fn invalid_operations_are_refused_before_the_resource_manager_is_called() 
     assert_eq!(reason(&error.into()), Some(ErrorReason::ShuttingDown));
 }
 
-fn transaction_member(name: &str) -> unanimo_participant::ParticipantId {
+fn participant_id(name: &str) -> unanimo_participant::ParticipantId {
     name.parse().unwrap()
 }
 
@@ -243,7 +243,7 @@ async fn a_forged_list_of_members_gets_no_promise() {
     let tx = transaction(1);
     join(&world, &participant, tx, "yes").await.unwrap();
     let forged = PrepareMessage {
-        members: [transaction_member("stock"), transaction_member("forged")].into(),
+        members: [participant_id("stock"), participant_id("forged")].into(),
         ..prepare(tx)
     };
     let answer = peer.prepare_message(&forged).await.unwrap().vote;
@@ -303,7 +303,7 @@ async fn a_message_with_a_future_id_leaves_no_state() {
     peer.abort(transaction(1)).await.unwrap();
     participant.shutdown().await;
     assert!(is_in_journal(&world, transaction(1)) && !is_in_journal(&world, tx));
-    // A watermark ahead of the participant's clock shows that this clock is behind, so the same id is then accepted.
+    // The participant accepts the same id once a watermark ahead of its clock has shown that the clock is behind.
     let (_participant, peer) = world.start().await;
     let mut wire = Peer::abort_request(transaction(0));
     wire.watermark = TransactionId::new(world.clock.now().after(day + day / 2), 0).to_string();
@@ -323,10 +323,10 @@ fn a_reentrant_join_from_the_resource_manager_does_not_deadlock() {
         runtime.block_on(async {
             let world = World::new();
             let (participant, peer) = world.start().await;
-            let (tx, asking) = (transaction(1), participant.clone());
+            let (tx, reentrant) = (transaction(1), participant.clone());
             let context = context(&world, tx, Duration::from_secs(60));
             world.recorder.before_each_call(move |_| {
-                let joined = asking.join(&context, Bytes::from("yes")).now_or_never();
+                let joined = reentrant.join(&context, Bytes::from("yes")).now_or_never();
                 assert!(
                     joined.is_some_and(|joined| joined.is_err()),
                     "an operation joined a prepared branch"

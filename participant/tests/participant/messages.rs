@@ -264,7 +264,7 @@ async fn an_abort_answers_a_running_prepare_and_is_acknowledged_when_the_holds_a
     let (participant, peer) = world.start().await;
     let tx = transaction(1);
     world.recorder.hold(Call::Prepare);
-    let asking = tokio::spawn({
+    let caller = tokio::spawn({
         let peer = peer.clone();
         async move { peer.no(tx, "yes").await }
     });
@@ -273,7 +273,7 @@ async fn an_abort_answers_a_running_prepare_and_is_acknowledged_when_the_holds_a
         let peer = peer.clone();
         async move { peer.abort(tx).await }
     });
-    assert_eq!(asking.await.unwrap(), "the transaction is aborted");
+    assert_eq!(caller.await.unwrap(), "the transaction is aborted");
     assert!(!aborting.is_finished(), "acknowledged while `prepare` is running");
     world.recorder.release(Call::Prepare);
     aborting.await.unwrap().unwrap();
@@ -289,15 +289,15 @@ async fn a_caller_that_disconnects_cancels_nothing() {
     for call in [Call::Prepare, Call::Commit] {
         world.recorder.hold(call);
         let peer = peer.clone();
-        let asking = tokio::spawn(async move {
+        let caller = tokio::spawn(async move {
             match call {
                 Call::Prepare => _ = peer.prepare(tx, "yes").await,
                 _ => peer.commit(tx).await.unwrap(),
             }
         });
         eventually("called", || world.recorder.count(call, tx) == 1).await;
-        asking.abort();
-        assert!(asking.await.unwrap_err().is_cancelled());
+        caller.abort();
+        assert!(caller.await.unwrap_err().is_cancelled());
         world.recorder.release(call);
         eventually("the call has taken effect", || {
             let statistics = participant.statistics();
@@ -340,22 +340,22 @@ async fn callers_on_a_stream_get_errors_for_a_slow_vote_and_for_a_stopping_parti
             message: ParticipantMessage::Prepare(Box::new(message.clone())),
             trace: None,
         };
-        let alone = |_| async { unreachable!("a participant has streams") };
-        let asked = tokio::time::timeout(Duration::from_secs(60), stream.call(call, alone)).await;
+        let unary = |_| async { unreachable!("a participant has streams") };
+        let asked = tokio::time::timeout(Duration::from_secs(60), stream.call(call, unary)).await;
         asked.unwrap().unwrap_err()
     };
     world.recorder.hold(Call::Prepare);
     let slow = ask(transaction(1), Duration::from_millis(20)).await;
     assert_eq!((slow.code(), reason(&slow)), (Code::Unavailable, None));
-    let waits = ask(transaction(2), Duration::from_secs(60));
-    let stops = async {
+    let waiting_call = ask(transaction(2), Duration::from_secs(60));
+    let shutdown = async {
         eventually("asked", || {
             world.recorder.count(Call::Prepare, transaction(2)) == 1
         })
         .await;
         participant.shutdown().await;
     };
-    let (stopped, ()) = tokio::join!(waits, stops);
+    let (stopped, ()) = tokio::join!(waiting_call, shutdown);
     assert_eq!(reason(&stopped), Some(ErrorReason::ShuttingDown), "{stopped}");
 }
 
@@ -365,14 +365,14 @@ async fn a_vote_after_the_deadline_is_no_and_releases_the_holds() {
     let (_participant, peer) = world.start().await;
     let tx = transaction(1);
     world.recorder.hold(Call::Prepare);
-    let asking = tokio::spawn({
+    let caller = tokio::spawn({
         let peer = peer.clone();
         async move { peer.no(tx, "yes").await }
     });
     eventually("preparing", || world.recorder.count(Call::Prepare, tx) == 1).await;
     world.clock.advance(Duration::from_secs(61));
     world.recorder.release(Call::Prepare);
-    assert!(asking.await.unwrap().contains("deadline"));
+    assert!(caller.await.unwrap().contains("deadline"));
     eventually("the holds are released", || world.recorder.holds().is_empty()).await;
 }
 
@@ -424,7 +424,7 @@ async fn malformed_and_oversized_messages_are_refused_without_effect_on_others()
     options.request.operation_bytes = 10;
     let (_participant, peer) = world.start_with(options).await;
     let good = Peer::message(transaction(1), Some("yes")).to_wire(&"test".parse().unwrap());
-    let spoilers: [fn(&mut PrepareRequest); 8] = [
+    let corruptions: [fn(&mut PrepareRequest); 8] = [
         |wire| wire.transaction = "x".to_owned(),
         |wire| wire.participant = String::new(),
         |wire| wire.members = None,
@@ -434,9 +434,9 @@ async fn malformed_and_oversized_messages_are_refused_without_effect_on_others()
         |wire| wire.request_hash = vec![1; 31].into(),
         |wire| wire.operation = Some(vec![b'x'; 11].into()),
     ];
-    for spoil in spoilers {
+    for corrupt in corruptions {
         let mut wire = good.clone();
-        spoil(&mut wire);
+        corrupt(&mut wire);
         let status = peer.refused_prepare(wire.clone()).await;
         assert_eq!(
             reason(&status),
@@ -500,10 +500,10 @@ async fn callers_that_wait_for_one_branch_are_bounded() {
     // A caller that disconnects makes room.
     callers[0].abort();
     eventually("the caller is cancelled", || callers[0].is_finished()).await;
-    let asking = tokio::spawn(async move { peer.yes(tx).await });
+    let caller = tokio::spawn(async move { peer.yes(tx).await });
     eventually("another duplicate", || participant.statistics().duplicates == 2).await;
     world.recorder.release(Call::Prepare);
-    asking.await.unwrap();
+    caller.await.unwrap();
 }
 
 #[tokio::test]

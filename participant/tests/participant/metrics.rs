@@ -85,13 +85,13 @@ async fn calls_on_a_stream_are_answered_and_counted_like_unary_calls() {
     let stream = peer.stream();
     let cluster: ClusterId = "test".parse().unwrap();
     let ask = async |message: ParticipantMessage| {
-        let alone = |_| async { unreachable!("a participant has streams") };
+        let unary = |_| async { unreachable!("a participant has streams") };
         let call = || ParticipantCall {
             cluster: cluster.clone(),
             message: message.clone(),
             trace: None,
         };
-        let answer = stream.call(call, alone).await?;
+        let answer = stream.call(call, unary).await?;
         assert_eq!(
             (answer.cluster.as_str(), answer.participant.as_str()),
             ("test", "stock")
@@ -198,16 +198,21 @@ async fn times_in_doubt_are_exported_by_decision_with_a_gauge_of_the_oldest() {
     assert_eq!(times["in_doubt_seconds{decision=abort}"], [5.0]);
     world.clock.advance(Duration::from_secs(7));
     eventually("the gauges show the branch in doubt", || {
-        let now = metrics.gauges();
-        now["oldest_in_doubt_seconds{}"] == 12.0
-            && (now["in_doubt{}"], now["in_flight{}"], now["registered{}"]) == (1.0, 1.0, 1.0)
+        let gauges = metrics.gauges();
+        gauges["oldest_in_doubt_seconds{}"] == 12.0
+            && (
+                gauges["in_doubt{}"],
+                gauges["in_flight{}"],
+                gauges["registered{}"],
+            ) == (1.0, 1.0, 1.0)
     })
     .await;
     peer.commit(waiting).await.unwrap();
     assert_eq!(metrics.histograms()["in_doubt_seconds{decision=commit}"], [12.0]);
     eventually("nothing is in doubt", || {
-        let now = metrics.gauges();
-        now["registered{}"] == 1.0 && (now["oldest_in_doubt_seconds{}"], now["in_doubt{}"]) == (0.0, 0.0)
+        let gauges = metrics.gauges();
+        gauges["registered{}"] == 1.0
+            && (gauges["oldest_in_doubt_seconds{}"], gauges["in_doubt{}"]) == (0.0, 0.0)
     })
     .await;
 }
@@ -227,8 +232,8 @@ async fn inquiries_are_counted_in_calls_and_in_branches() {
         participant.statistics().in_doubt == 0
     })
     .await;
-    let (risen, statistics) = (metrics.counter_deltas(), participant.statistics());
+    let (deltas, statistics) = (metrics.counter_deltas(), participant.statistics());
     assert!(statistics.inquiries >= 3);
-    assert_eq!(risen["inquiries_total{}"], statistics.inquiries);
-    assert_eq!(risen["inquiry_calls_total{}"], statistics.inquiry_calls);
+    assert_eq!(deltas["inquiries_total{}"], statistics.inquiries);
+    assert_eq!(deltas["inquiry_calls_total{}"], statistics.inquiry_calls);
 }

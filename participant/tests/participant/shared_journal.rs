@@ -44,7 +44,7 @@ struct Journal {
     /// Whether `abort` reports a lost promise while the transaction has a record.
     loses_aborts: bool,
     /// Whether a process has left.
-    was_left: Arc<AtomicBool>,
+    has_left: Arc<AtomicBool>,
     /// The reason with which `promise` refuses, if any.
     refusal: Option<String>,
     /// Whether another process writes a record before each heartbeat.
@@ -77,7 +77,7 @@ impl Journal {
             operating: Arc::default(),
             is_read_only: Arc::default(),
             loses_aborts: false,
-            was_left: Arc::default(),
+            has_left: Arc::default(),
             refusal: None,
             is_busy: Arc::default(),
             broken: None,
@@ -121,7 +121,7 @@ impl SharedJournal for Journal {
     }
 
     fn leave(&self) -> JournalFuture<'_, ()> {
-        self.answer(|_| self.was_left.store(true, Ordering::Relaxed))
+        self.answer(|_| self.has_left.store(true, Ordering::Relaxed))
     }
 
     fn promise(
@@ -259,9 +259,9 @@ async fn start(coordinator: &FakeCoordinator, journal: Journal) -> (Participant,
 }
 
 /// Sends Commits with the identity of a restored cluster until the process has adopted that identity.
-async fn until_followed(restored: ClusterIdentity, peer: &Peer) {
-    // The transaction is unknown, so the process refuses the Commit in any case. The reason shows whether it belongs to the restored
-    // cluster.
+async fn until_adopted(restored: ClusterIdentity, peer: &Peer) {
+    // The transaction is unknown, so the process refuses the Commit in any case. The reason shows whether the process has adopted the
+    // identity.
     let refused = async || {
         reason(
             &peer
@@ -271,29 +271,29 @@ async fn until_followed(restored: ClusterIdentity, peer: &Peer) {
         )
     };
     assert_eq!(refused().await, Some(ErrorReason::WrongCluster));
-    let followed = async {
+    let adopted = async {
         while refused().await == Some(ErrorReason::WrongCluster) {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    timeout(Duration::from_secs(60), followed).await.unwrap();
+    timeout(Duration::from_secs(60), adopted).await.unwrap();
 }
 
 #[tokio::test]
 async fn processes_follow_a_restored_cluster_at_its_first_call() {
     let coordinator = FakeCoordinator::start();
     let [lost, restored] = [1, 2].map(ClusterIdentity::from_u128);
-    coordinator.belong_to(lost);
+    coordinator.set_identity(lost);
     let (_participant, peer) = start(&coordinator, Journal::new()).await;
-    coordinator.belong_to(restored);
-    until_followed(restored, &peer).await;
+    coordinator.set_identity(restored);
+    until_adopted(restored, &peer).await;
 }
 
 #[tokio::test]
 async fn a_restored_cluster_learns_decisions_that_another_process_applied() {
     let coordinator = FakeCoordinator::start();
     let [lost, restored] = [1, 2].map(ClusterIdentity::from_u128);
-    coordinator.belong_to(lost);
+    coordinator.set_identity(lost);
     let journal = Journal::new();
     let (_participant, peer) = start(&coordinator, journal.clone()).await;
     let [in_doubt, committed, aborted] = [2, 3, 4].map(transaction);
@@ -309,8 +309,8 @@ async fn a_restored_cluster_learns_decisions_that_another_process_applied() {
         (aborted, Lookup::Nothing),
     ];
     journal.promises.lock().unwrap().extend(ended);
-    coordinator.belong_to(restored);
-    until_followed(restored, &peer).await;
+    coordinator.set_identity(restored);
+    until_adopted(restored, &peer).await;
 
     let repeated = async |promise| {
         let voted = peer.prepare_again(promise).await.unwrap();
@@ -623,7 +623,7 @@ async fn an_unwritable_settled_commit_does_not_block_a_shutdown() {
     // With a paused clock a busy machine cannot use up the timeouts.
     tokio::time::pause();
     participant.shutdown().await;
-    assert!(journal.was_left.load(Ordering::Relaxed), "the shutdown timed out");
+    assert!(journal.has_left.load(Ordering::Relaxed), "the shutdown timed out");
     let settled = settling.await.unwrap();
     assert!(matches!(settled, Err(SettleError::Stopped(_))), "{settled:?}");
 }
@@ -754,7 +754,7 @@ async fn only_refusals_at_an_unchanged_position_prove_an_old_copy() {
     assert!(matches!(stopped, Ok(StopReason::Outdated { .. })), "{stopped:?}");
 }
 
-/// R10
+/// Fail stop (R10).
 #[tokio::test]
 async fn a_broken_journal_stops_the_process_in_any_background_call() {
     for call in ["sync", "open_promises"] {

@@ -62,8 +62,8 @@ impl Coordinator {
             message: message.clone(),
             trace: None,
         };
-        let alone = |_| async { unreachable!("a participant has streams") };
-        let answer: ParticipantAnswer = timeout(TIMEOUT, self.0.call(call, alone)).await.unwrap()?;
+        let unary = |_| async { unreachable!("a participant has streams") };
+        let answer: ParticipantAnswer = timeout(TIMEOUT, self.0.call(call, unary)).await.unwrap()?;
         Ok(answer.reply)
     }
 
@@ -205,10 +205,10 @@ async fn application_calls_in_flight_finish_during_shutdown() {
     assert_eq!(coordinator.prepare(transaction(1)).await.unwrap(), Vote::Yes);
     coordinator.commit(transaction(1)).await.unwrap();
     let mut client = HealthClient::new(channel);
-    let asking = tokio::spawn(async move { client.check(HealthCheckRequest::default()).await });
+    let caller = tokio::spawn(async move { client.check(HealthCheckRequest::default()).await });
     was_called.recv().await.unwrap();
     stop.send(()).unwrap();
-    let answer = asking.await.unwrap().unwrap().into_inner();
+    let answer = caller.await.unwrap().unwrap().into_inner();
     assert_eq!(answer.status(), ServingStatus::ServiceUnknown);
     timeout(TIMEOUT / 2, serving).await.unwrap().unwrap().unwrap();
 }

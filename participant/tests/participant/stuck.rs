@@ -28,7 +28,7 @@ async fn assert_set_aside(participant: &Participant, peer: &Peer, call: StuckCal
 
 /// Prepares two transactions. In a later generation the commit of the first fails. That stops the participant, because the resource manager
 /// still lists the promise, so the fault may lie with its storage. The second transaction stays prepared.
-async fn stops_at_a_commit(world: &World) {
+async fn stop_at_failing_commit(world: &World) {
     let (participant, peer) = world.start().await;
     peer.prepare(transaction(1), "kept").await.unwrap();
     peer.yes(transaction(2)).await;
@@ -138,7 +138,7 @@ async fn branch_status_shows_state_and_lock_holders() {
     assert_eq!(peer.branch(transaction(1)).await.state(), State::Promised);
 
     world.recorder.hold(Call::Prepare);
-    let looking = async {
+    let polling = async {
         let branch = loop {
             let branch = peer.branch(transaction(2)).await;
             if branch.state() == State::Executing {
@@ -149,7 +149,7 @@ async fn branch_status_shows_state_and_lock_holders() {
         world.recorder.release(Call::Prepare);
         branch
     };
-    let (_, branch) = tokio::join!(peer.yes(transaction(2)), looking);
+    let (_, branch) = tokio::join!(peer.yes(transaction(2)), polling);
     let first = Holder::Transaction(transaction(1).to_string());
     let holders = branch.lock_holders.into_iter().map(|holder| holder.holder);
     assert_eq!(holders.collect::<Vec<_>>(), [Some(first)]);
@@ -242,7 +242,7 @@ async fn a_prepared_transaction_that_was_rolled_back_by_hand_does_not_stop_the_p
 #[tokio::test]
 async fn a_failing_branch_stops_one_generation_at_most_and_is_retried_at_shutdown() {
     let world = World::new();
-    stops_at_a_commit(&world).await;
+    stop_at_failing_commit(&world).await;
 
     let (participant, peer) = world.start().await;
     assert_set_aside(&participant, &peer, StuckCall::Commit).await;
@@ -399,11 +399,11 @@ fn short_backoff(world: &World) -> ParticipantOptions {
 
 async fn assert_start_fails(world: &World) {
     let error = world.try_start(short_backoff(world)).await.err().unwrap();
-    let is_right = matches!(
+    let is_expected = matches!(
         error,
         StartError::Stopped(StopReason::ResourceManagerFailed { .. })
     );
-    assert!(is_right, "{error}");
+    assert!(is_expected, "{error}");
 }
 
 /// While a hold is missing, another transaction could take the resources.
@@ -473,7 +473,7 @@ async fn a_branch_without_its_holds_is_aborted_when_they_are_restored() {
 async fn a_branch_that_failed_before_is_not_committed_without_its_holds() {
     for is_retried in [true, false] {
         let world = World::new();
-        stops_at_a_commit(&world).await;
+        stop_at_failing_commit(&world).await;
 
         world
             .recorder

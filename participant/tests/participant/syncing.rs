@@ -12,7 +12,7 @@ fn world() -> World {
     world
 }
 
-fn committing(peer: &Peer, transaction: TransactionId) -> JoinHandle<Result<(), Status>> {
+fn spawn_commit(peer: &Peer, transaction: TransactionId) -> JoinHandle<Result<(), Status>> {
     let peer = peer.clone();
     tokio::spawn(async move { peer.commit(transaction).await })
 }
@@ -28,7 +28,7 @@ async fn commits_are_acknowledged_after_one_shared_sync() {
     }
     recorder.hold(Call::Sync);
     recorder.fail_unavailable(Call::Sync, 1);
-    let commits = transactions.map(|tx| committing(&peer, tx));
+    let commits = transactions.map(|tx| spawn_commit(&peer, tx));
     eventually("syncing", || recorder.syncs() == 1).await;
     assert!(transactions.iter().all(|tx| recorder.applied(*tx) == 1));
     assert!(commits.iter().all(|commit| !commit.is_finished()));
@@ -50,9 +50,9 @@ async fn a_commit_during_a_sync_waits_for_the_next_one() {
     peer.yes(first).await;
     peer.yes(second).await;
     recorder.hold(Call::Sync);
-    let early = committing(&peer, first);
+    let early = spawn_commit(&peer, first);
     eventually("syncing", || recorder.syncs() == 1).await;
-    let late = committing(&peer, second);
+    let late = spawn_commit(&peer, second);
     eventually("committed", || recorder.applied(second) == 1).await;
     recorder.release(Call::Sync);
     early.await.unwrap().unwrap();
@@ -69,7 +69,7 @@ async fn an_unsynced_commit_is_redone_after_a_crash() {
     let tx = transaction(1);
     peer.yes(tx).await;
     recorder.hold(Call::Sync);
-    let commit = committing(&peer, tx);
+    let commit = spawn_commit(&peer, tx);
     eventually("syncing", || recorder.syncs() == 1).await;
     assert!(!commit.is_finished(), "commit acknowledged before sync");
     world.crash(0);
@@ -89,7 +89,7 @@ async fn a_shutdown_syncs_pending_commits() {
     let (participant, peer) = world.start().await;
     let tx = transaction(1);
     peer.yes(tx).await;
-    let commit = committing(&peer, tx);
+    let commit = spawn_commit(&peer, tx);
     eventually("committed", || recorder.applied(tx) == 1).await;
     participant.shutdown().await;
     assert!(recorder.is_durable(tx));
@@ -110,9 +110,9 @@ async fn a_shutdown_does_not_repeat_a_failed_sync() {
     peer.yes(second).await;
     recorder.hold(Call::Sync);
     recorder.fail_broken(Call::Sync);
-    let _early = committing(&peer, first);
+    let _early = spawn_commit(&peer, first);
     eventually("syncing", || recorder.syncs() == 1).await;
-    let _late = committing(&peer, second);
+    let _late = spawn_commit(&peer, second);
     eventually("committed", || recorder.applied(second) == 1).await;
     recorder.release(Call::Sync);
     participant.stopped().await;

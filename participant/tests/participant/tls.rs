@@ -74,11 +74,11 @@ async fn messages_are_accepted_from_nodes_only() {
     let idle = tokio::task::spawn_blocking(move || is_closed_within(Duration::from_secs(60), &plain));
 
     // The participant's own role is accepted too, because its processes forward a node's messages to each other.
-    for (place, role) in ["node/2", "participant/stock"].into_iter().enumerate() {
+    for (index, role) in ["node/2", "participant/stock"].into_iter().enumerate() {
         let sent = prepare(
             &authority.connector(role),
             &address,
-            transaction(place as u128 + 1),
+            transaction(index as u128 + 1),
         )
         .await;
         sent.unwrap();
@@ -87,9 +87,9 @@ async fn messages_are_accepted_from_nodes_only() {
     let connectors =
         ["participant/other", "client/billing", "operator/alice"].map(|role| authority.connector(role));
     let plain = TcpConnector::default();
-    let strangers = connectors.iter().map(|connector| connector as &dyn Connector);
-    for (connector, reason) in strangers
-        .map(|stranger| (stranger, "needs the role node"))
+    let unauthorized = connectors.iter().map(|connector| connector as &dyn Connector);
+    for (connector, reason) in unauthorized
+        .map(|connector| (connector, "needs the role node"))
         .chain([(&plain as &dyn Connector, "with TLS only")])
     {
         let refused = prepare(connector, &address, transaction(9)).await.unwrap_err();

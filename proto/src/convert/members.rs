@@ -27,9 +27,9 @@ struct ListCache(VecDeque<(Bytes, Members)>);
 impl ListCache {
     /// The first list that matches; it moves to the front.
     fn find(&mut self, matches: impl Fn(&(Bytes, Members)) -> bool) -> Option<&(Bytes, Members)> {
-        let place = self.0.iter().position(matches)?;
-        if place > 0 {
-            let found = self.0.remove(place)?;
+        let index = self.0.iter().position(matches)?;
+        if index > 0 {
+            let found = self.0.remove(index)?;
             self.0.push_front(found);
         }
         self.0.front()
@@ -45,7 +45,7 @@ impl ListCache {
 
 /// Encodes a list of members as a `MemberList` field.
 pub fn encode_members(members: &Members) -> Bytes {
-    encode_unless_known(|known| known == members, || members.clone())
+    encode_cached(|known| known == members, || members.clone())
 }
 
 /// Interns a list: returns the cached list of the same members, or else the argument. Interned lists are compared by pointer instead of by
@@ -59,13 +59,13 @@ pub fn known_members(members: Members) -> Members {
 
 /// As [`encode_members`], for the keys of a map.
 pub(crate) fn encode_keys<T>(map: &BTreeMap<ParticipantId, T>) -> Bytes {
-    encode_unless_known(
+    encode_cached(
         |known| known.iter().eq(map.keys()),
         || map.keys().cloned().collect(),
     )
 }
 
-fn encode_unless_known(is_match: impl Fn(&Members) -> bool, members: impl FnOnce() -> Members) -> Bytes {
+fn encode_cached(is_match: impl Fn(&Members) -> bool, members: impl FnOnce() -> Members) -> Bytes {
     RECENT.with_borrow_mut(|recent| {
         if let Some((encoded, _)) = recent.find(|(_, known)| is_match(known)) {
             return encoded.clone();

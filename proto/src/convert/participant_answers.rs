@@ -31,7 +31,7 @@ pub enum ParticipantReply {
     Voted(PrepareVote),
     /// Reply to a Commit: the effects are durable.
     Committed {
-        /// The end of the journal at that time, if the participant reports it.
+        /// The end of the journal at the acknowledgement, if the participant reports it.
         reached: Option<Witness>,
     },
     /// Reply to an Abort: the branch holds nothing. If a crash loses its tombstone, a branch that was prepared reacquires its holds and

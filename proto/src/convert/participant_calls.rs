@@ -39,8 +39,8 @@ impl ParticipantMessage {
     /// Hash of the request; `NONE` for an Abort, which applies to every request with that transaction id.
     fn request_hash(&self) -> RequestHash {
         match self {
-            Self::Prepare(of) => of.request_hash,
-            Self::Commit(of) => of.request_hash,
+            Self::Prepare(message) => message.request_hash,
+            Self::Commit(message) => message.request_hash,
             Self::Abort(_) => RequestHash::NONE,
         }
     }
@@ -48,9 +48,24 @@ impl ParticipantMessage {
     /// The transaction, and the fields that most calls share.
     fn envelope(&self, cluster: ClusterId) -> (TransactionId, Envelope) {
         let (transaction, participant, epoch, watermark) = match self {
-            Self::Prepare(of) => (of.transaction, &of.participant, of.epoch, of.watermark),
-            Self::Commit(of) => (of.transaction, &of.participant, of.epoch, of.watermark),
-            Self::Abort(of) => (of.transaction, &of.participant, of.epoch, of.watermark),
+            Self::Prepare(message) => (
+                message.transaction,
+                &message.participant,
+                message.epoch,
+                message.watermark,
+            ),
+            Self::Commit(message) => (
+                message.transaction,
+                &message.participant,
+                message.epoch,
+                message.watermark,
+            ),
+            Self::Abort(message) => (
+                message.transaction,
+                &message.participant,
+                message.epoch,
+                message.watermark,
+            ),
         };
         let envelope = Envelope {
             cluster,
@@ -229,13 +244,13 @@ impl LastCall {
 /// Splits a hash into fixed-size numbers, because a `bytes` field would cost an allocation for every call.
 fn hash_to_numbers(hash: RequestHash) -> [u64; 4] {
     let (numbers, _) = hash.as_bytes().as_chunks();
-    std::array::from_fn(|place| u64::from_be_bytes(numbers[place]))
+    std::array::from_fn(|index| u64::from_be_bytes(numbers[index]))
 }
 
 fn hash_from_numbers(numbers: [u64; 4]) -> RequestHash {
     let mut bytes = [0; 32];
-    for (place, number) in bytes.chunks_exact_mut(8).zip(numbers) {
-        place.copy_from_slice(&number.to_be_bytes());
+    for (chunk, number) in bytes.chunks_exact_mut(8).zip(numbers) {
+        chunk.copy_from_slice(&number.to_be_bytes());
     }
     RequestHash::from_bytes(bytes)
 }

@@ -40,7 +40,7 @@ impl TryFrom<v1::RegisterRequest> for RegisterMessage {
         let addresses = if message.shared_addresses.is_empty() {
             Addresses::One(parse("address", &message.address)?.to_string())
         } else {
-            shared(&message.shared_addresses)?
+            parse_shared(&message.shared_addresses)?
         };
         let witness = Witness {
             generation: Generation(message.generation),
@@ -63,7 +63,7 @@ pub(crate) fn addresses_to_wire(addresses: &Addresses) -> (String, Vec<String>) 
     }
 }
 
-fn shared(addresses: &[String]) -> Result<Addresses, MalformedMessage> {
+fn parse_shared(addresses: &[String]) -> Result<Addresses, MalformedMessage> {
     const FIELD: &str = "shared_addresses";
     if addresses.len() > Addresses::LIMIT {
         return Err(MalformedMessage::TooMany {

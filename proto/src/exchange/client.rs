@@ -32,7 +32,7 @@ type StreamOpener<E> = Box<dyn Fn(CallStream<E>) -> BoxFuture<'static, OpenResul
 /// slow the server is (R14).
 pub struct StreamClient<E: Exchange> {
     open: StreamOpener<E>,
-    /// Timeout of a call; None without one.
+    /// Timeout of each call, if any.
     timeout: Option<Duration>,
     state: Mutex<ClientState<E>>,
 }
@@ -193,7 +193,7 @@ impl<E: Exchange> StreamClient<E> {
         added.map_err(|(call, _)| call)
     }
 
-    /// Makes later calls open another stream, with the metadata of that time. Pending calls complete on the current one.
+    /// Makes the next call open a new stream, with fresh metadata. Pending calls complete on the current stream.
     pub fn retire_stream(&self) {
         self.lock().stream = None;
     }
@@ -239,7 +239,7 @@ impl<E: Exchange> StreamClient<E> {
         let calls = Arc::new(PendingCalls::new());
         let opening = (self.open)(CallStream {
             calls: Arc::clone(&calls),
-            some_unsent: false,
+            has_unsent: false,
             linger: None,
             batch_yield: BatchYield::new(),
         });
@@ -290,7 +290,7 @@ async fn receive_answers<E: Exchange>(opening: BoxFuture<'static, OpenResult<E>>
 /// The outgoing messages of one stream. Whenever the connection can take a message, the unsent calls are batched into it.
 pub struct CallStream<E: Exchange> {
     calls: Arc<PendingCalls<E>>,
-    some_unsent: bool,
+    has_unsent: bool,
     /// Set while all unsent calls linger.
     linger: Option<Pin<Box<Sleep>>>,
     batch_yield: BatchYield,
@@ -315,13 +315,13 @@ impl<E: Exchange> Stream for CallStream<E> {
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<E::Calls>> {
         loop {
-            if !self.some_unsent && !ready!(self.calls.poll_unsent(context)) {
+            if !self.has_unsent && !ready!(self.calls.poll_unsent(context)) {
                 return Poll::Ready(None);
             }
-            self.some_unsent = true;
+            self.has_unsent = true;
             ready!(self.poll_linger(context));
             ready!(self.batch_yield.poll_done(context));
-            (self.some_unsent, self.linger) = (false, None);
+            (self.has_unsent, self.linger) = (false, None);
             // Empty if all calls have been forgotten meanwhile.
             let batch = self.calls.take_batch();
             if !batch.is_empty() {

@@ -52,7 +52,7 @@ impl<A> ReplyTo<A> {
 pub(super) struct PendingCalls<E: Exchange> {
     state: Mutex<PendingState<E>>,
     /// Notified when a call is added while no other is pending.
-    some_pending: Notify,
+    first_pending: Notify,
 }
 
 struct PendingState<E: Exchange> {
@@ -65,12 +65,12 @@ struct PendingState<E: Exchange> {
     /// How many unanswered calls may block.
     may_block: usize,
     /// Whether an unsent call should be sent soon.
-    some_soon: bool,
+    has_urgent: bool,
     /// The sending task, while it has nothing to send or lingers.
     sender: Option<Waker>,
     /// No more calls are added.
     closed: bool,
-    /// How often timeouts have been checked.
+    /// Number of timeout checks so far.
     checks: u64,
     /// Why the stream is broken, if it is.
     broken: Option<Status>,
@@ -114,7 +114,7 @@ impl<E: Exchange> PendingState<E> {
 
     /// Whether the unsent calls should not linger.
     fn is_due(&self) -> bool {
-        self.may_block > 0 || self.some_soon || self.unsent.len() >= PER_MESSAGE
+        self.may_block > 0 || self.has_urgent || self.unsent.len() >= PER_MESSAGE
     }
 
     /// True if the call has not been sent; it never will be.
@@ -132,13 +132,13 @@ impl<E: Exchange> PendingCalls<E> {
                 unsent: VecDeque::new(),
                 next: 1,
                 may_block: 0,
-                some_soon: false,
+                has_urgent: false,
                 sender: None,
                 closed: false,
                 checks: 0,
                 broken: None,
             }),
-            some_pending: Notify::new(),
+            first_pending: Notify::new(),
         }
     }
 
@@ -157,7 +157,7 @@ impl<E: Exchange> PendingCalls<E> {
         state.next += 1;
         let may_block = E::may_block(&call);
         state.may_block += usize::from(may_block);
-        state.some_soon |= timing == SendTiming::Soon;
+        state.has_urgent |= timing == SendTiming::Soon;
         let (checks, is_first) = (state.checks, state.unanswered.is_empty());
         let unanswered = UnansweredCall {
             checks,
@@ -177,7 +177,7 @@ impl<E: Exchange> PendingCalls<E> {
             sender.wake();
         }
         if is_first {
-            self.some_pending.notify_one();
+            self.first_pending.notify_one();
         }
         let calls = Arc::clone(self);
         Ok(PendingCall { calls, number })
@@ -227,7 +227,7 @@ impl<E: Exchange> PendingCalls<E> {
         });
         let count = fitting.count().max(1).min(state.unsent.len());
         let batch = state.unsent.drain(..count).collect();
-        state.some_soon &= !state.unsent.is_empty();
+        state.has_urgent &= !state.unsent.is_empty();
         batch
     }
 
@@ -251,7 +251,7 @@ impl<E: Exchange> PendingCalls<E> {
         };
         loop {
             // There is no timer while no call is pending.
-            self.some_pending.notified().await;
+            self.first_pending.notified().await;
             while self.fail_overdue(timeout) {
                 sleep(timeout / CHECKS_PER_TIMEOUT).await;
             }
@@ -272,12 +272,12 @@ impl<E: Exchange> PendingCalls<E> {
             overdue.extend(state.remove_unanswered(number));
             state.remove_unsent(number);
         }
-        let some_left = !state.unanswered.is_empty();
+        let has_pending = !state.unanswered.is_empty();
         drop(state);
         for call in overdue {
             call.reply_to.send(Err(timed_out(timeout)));
         }
-        some_left
+        has_pending
     }
 
     /// Fails all calls, pending and future ones. The first error is kept.

@@ -284,8 +284,8 @@ where
             ready!(this.batch_yield.poll_done(context));
             state = this.queue.lock();
         }
-        let first = state.ready.len().min(PER_MESSAGE);
-        let later = state.ready.split_off(first);
+        let batch_size = state.ready.len().min(PER_MESSAGE);
+        let later = state.ready.split_off(batch_size);
         let answers = std::mem::replace(&mut state.ready, later);
         drop(state);
         Poll::Ready(Some(Ok(E::pack_answers(answers))))

@@ -26,7 +26,7 @@ pub struct Acceptor {
     listener: TcpListener,
     slots: Arc<ConnectionSlots>,
     pub(super) plain_text: PlainText,
-    failed: LogLimiter,
+    error_log: LogLimiter,
 }
 
 impl Acceptor {
@@ -44,7 +44,7 @@ impl Acceptor {
             listener,
             slots: ConnectionSlots::new(connections),
             plain_text: PlainText::Allowed,
-            failed: LogLimiter::default(),
+            error_log: LogLimiter::default(),
         }
     }
 
@@ -72,7 +72,7 @@ impl Acceptor {
                 }
                 Err(error) if is_connection_error(&error) => {}
                 Err(error) => {
-                    if let Some(times) = self.failed.due() {
+                    if let Some(times) = self.error_log.record() {
                         tracing::error!(
                             %error, times,
                             "cannot accept connections; open connections are not affected. If file descriptors have run out, \

@@ -189,7 +189,7 @@ impl ArrivingBody {
         }
     }
 
-    fn note(&mut self, data: &[u8]) -> Result<(), Status> {
+    fn count_received(&mut self, data: &[u8]) -> Result<(), Status> {
         let has_ended = self.message.receive(data);
         if has_ended && self.is_stream {
             self.deadline = None;
@@ -211,7 +211,7 @@ impl ArrivingBody {
     }
 
     /// Ready once the rest of the message is overdue.
-    fn poll_late(&mut self, context: &mut Context<'_>) -> Poll<()> {
+    fn poll_overdue(&mut self, context: &mut Context<'_>) -> Poll<()> {
         if self.is_stream && self.message.is_absent() {
             return Poll::Pending;
         }
@@ -240,11 +240,11 @@ impl http_body::Body for ArrivingBody {
     ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         let this = self.get_mut();
         let Poll::Ready(frame) = Pin::new(&mut this.body).poll_frame(context) else {
-            return this.poll_late(context).map(|()| Some(Err(timeout_status())));
+            return this.poll_overdue(context).map(|()| Some(Err(timeout_status())));
         };
         if let Some(Ok(frame)) = &frame
             && let Some(data) = frame.data_ref()
-            && let Err(refused) = this.note(data)
+            && let Err(refused) = this.count_received(data)
         {
             return Poll::Ready(Some(Err(refused)));
         }

@@ -60,7 +60,7 @@ impl<IO> Connection<IO> {
 
     /// Counts the connection against the limit for the role in the peer's certificate. If that limit is reached, fails before the peer can
     /// send a call.
-    pub(super) fn of_role(mut self, role: RoleKind) -> io::Result<Self> {
+    pub(super) fn assign_role(mut self, role: RoleKind) -> io::Result<Self> {
         match role {
             RoleKind::Node => self.slot.give_to_node(),
             RoleKind::Participant | RoleKind::Client | RoleKind::Operator => self.slot.keep()?,

@@ -39,7 +39,7 @@ struct SlotUsage {
     /// Slots of peers other than nodes, after their handshake.
     others: usize,
     by_address: HashMap<IpAddr, Share>,
-    refused: LogLimiter,
+    refusal_log: LogLimiter,
 }
 
 /// The slots that one address holds, not counting those of nodes.
@@ -91,12 +91,12 @@ impl ConnectionSlots {
     /// a rate limit.
     pub(super) fn admit(self: &Arc<Self>, peer: SocketAddr) -> Option<ConnectionSlot> {
         let mut taken = self.taken();
-        let most = (self.limit / 16).max(MIN_UNFINISHED);
+        let max_unfinished = (self.limit / 16).max(MIN_UNFINISHED);
         if taken.all >= self.limit {
             self.note_refusal(taken, peer, "");
             return None;
         }
-        if taken.all >= self.limit / 2 && taken.share(peer).unfinished >= most {
+        if taken.all >= self.limit / 2 && taken.share(peer).unfinished >= max_unfinished {
             self.note_refusal(taken, peer, " from its address without a handshake");
             return None;
         }
@@ -109,14 +109,14 @@ impl ConnectionSlots {
         })
     }
 
-    fn note_refusal(&self, mut taken: MutexGuard<'_, SlotUsage>, peer: SocketAddr, which: &str) {
+    fn note_refusal(&self, mut taken: MutexGuard<'_, SlotUsage>, peer: SocketAddr, scope: &str) {
         REFUSED.fetch_add(1, Ordering::Relaxed);
-        let due = taken.refused.due();
+        let due = taken.refusal_log.record();
         drop(taken);
         if let Some(times) = due {
             tracing::warn!(
                 %peer, times, limit = self.limit,
-                "connection refused: too many are open{which}. The connection limit of a gRPC port depends on the limit of file \
+                "connection refused: too many are open{scope}. The connection limit of a gRPC port depends on the limit of file \
                  descriptors (ulimit -n, LimitNOFILE= of systemd)"
             );
         }
@@ -141,10 +141,10 @@ impl ConnectionSlot {
             return Ok(());
         }
         let mut taken = self.slots.taken();
-        let room = self.slots.limit - self.slots.for_nodes;
-        let which = if taken.others >= room {
+        let shared_slots = self.slots.limit - self.slots.for_nodes;
+        let scope = if taken.others >= shared_slots {
             ""
-        } else if taken.share(self.peer).others >= (room / 4 * 3).max(1) {
+        } else if taken.share(self.peer).others >= (shared_slots / 4 * 3).max(1) {
             " from its address"
         } else {
             taken.leave(self.peer, self.holder);
@@ -153,7 +153,7 @@ impl ConnectionSlot {
             self.holder = SlotHolder::Other;
             return Ok(());
         };
-        self.slots.note_refusal(taken, self.peer, which);
+        self.slots.note_refusal(taken, self.peer, scope);
         Err(io::Error::new(
             io::ErrorKind::ConnectionRefused,
             "too many connections are open",

@@ -32,7 +32,7 @@ impl Acceptor {
             acceptor,
             credentials,
             handshakes: JoinSet::new(),
-            refused: LogLimiter::default(),
+            refusal_log: LogLimiter::default(),
         };
         futures::stream::unfold(start, |mut this| async move {
             let connection = this.next().await;
@@ -46,7 +46,7 @@ struct IncomingConnections {
     credentials: Option<Credentials>,
     /// Handshakes run concurrently, so that a slow client delays no other one. They count towards the acceptor's limit.
     handshakes: JoinSet<Result<Connection<Socket>, HandshakeFailure>>,
-    refused: LogLimiter,
+    refusal_log: LogLimiter,
 }
 
 struct HandshakeFailure {
@@ -82,7 +82,7 @@ impl IncomingConnections {
         // Port scans and TCP health checks send nothing.
         if matches!(error, HandshakeError::Closed | HandshakeError::Io(_)) {
             tracing::debug!(?peer, %error, "connection ended before its first call");
-        } else if let Some(times) = self.refused.due() {
+        } else if let Some(times) = self.refusal_log.record() {
             tracing::warn!(?peer, %error, times, "TLS handshake failed");
         }
     }
@@ -101,7 +101,7 @@ async fn handshake(
         Socket::Tls(socket) => Some(socket.role()),
     };
     match (role, plain_text) {
-        (Some(role), _) => upgraded.of_role(role).map_err(|error| HandshakeFailure {
+        (Some(role), _) => upgraded.assign_role(role).map_err(|error| HandshakeFailure {
             peer,
             error: HandshakeError::Io(error),
         }),

@@ -14,8 +14,8 @@ pub(super) struct LogLimiter {
 }
 
 impl LogLimiter {
-    /// Counts an event. If a log line is due, returns the number of events since the last one.
-    pub(super) fn due(&mut self) -> Option<u64> {
+    /// Counts an event. If a log line is due, returns the number of events since the previous line.
+    pub(super) fn record(&mut self) -> Option<u64> {
         self.times += 1;
         if self.logged.is_some_and(|logged| logged.elapsed() < LOG_INTERVAL) {
             return None;

@@ -15,7 +15,7 @@ use unanimo_proto::transport::{Credentials, PlainText, TlsConnector};
 /// An authority that issues certificates, and keeps their folders until it is dropped.
 pub(crate) struct Authority {
     issuer: CertifiedIssuer<'static, KeyPair>,
-    place: TempDir,
+    directory: TempDir,
     issued: AtomicUsize,
 }
 
@@ -45,7 +45,7 @@ impl Authority {
         let issuer = CertifiedIssuer::self_signed(params, generate_key());
         Self {
             issuer: issuer.unwrap(),
-            place: tempfile::tempdir().unwrap(),
+            directory: tempfile::tempdir().unwrap(),
             issued: AtomicUsize::new(0),
         }
     }
@@ -75,7 +75,7 @@ impl Authority {
 
     fn issue(&self, uri: &str, valid: Validity, purposes: Vec<ExtendedKeyUsagePurpose>) -> PathBuf {
         let number = self.issued.fetch_add(1, Ordering::Relaxed);
-        let folder = self.place.path().join(number.to_string());
+        let folder = self.directory.path().join(number.to_string());
         fs::create_dir(&folder).unwrap();
         let mut params = CertificateParams::new(vec!["localhost".to_owned()]).unwrap();
         params.distinguished_name.push(DnType::CommonName, uri);
@@ -84,13 +84,13 @@ impl Authority {
             .push(SanType::URI(uri.try_into().unwrap()));
         params.extended_key_usages = purposes;
         let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
-        let in_time = |time: Duration| date_time_ymd(1970, 1, 1) + since_1970 + time;
+        let from_now = |time: Duration| date_time_ymd(1970, 1, 1) + since_1970 + time;
         match valid {
             Validity::Always => {}
             Validity::InThePast => params.not_after = date_time_ymd(2001, 1, 1),
             Validity::InTheFuture => params.not_before = date_time_ymd(4000, 1, 1),
-            Validity::After(time) => params.not_before = in_time(time),
-            Validity::For(time) => params.not_after = in_time(time),
+            Validity::After(time) => params.not_before = from_now(time),
+            Validity::For(time) => params.not_after = from_now(time),
         }
         let key = generate_key();
         let certificate = params.signed_by(&key, &self.issuer).unwrap();

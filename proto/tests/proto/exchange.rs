@@ -346,7 +346,7 @@ async fn pending_calls_fail_when_the_stream_breaks_and_the_next_call_opens_anoth
     let broken = Arc::new(AtomicUsize::new(0));
     let counted = Arc::clone(&broken);
     let server = TestServer::new(1);
-    let works = server.client();
+    let healthy_client = server.client();
     let client: StreamClient<Participants> = StreamClient::new(move |mut calls| {
         let first = counted.fetch_add(1, Ordering::SeqCst) == 0;
         async move {
@@ -372,7 +372,7 @@ async fn pending_calls_fail_when_the_stream_breaks_and_the_next_call_opens_anoth
     let error = client.call(|| commit(4), no_unary_call).await.unwrap_err();
     assert_eq!(reason_of(&error), Some(ErrorReason::ShuttingDown));
     assert_eq!(broken.load(Ordering::SeqCst), 2);
-    assert_eq!(ask(works, 5).await.unwrap(), 5);
+    assert_eq!(ask(healthy_client, 5).await.unwrap(), 5);
 }
 
 #[tokio::test]
@@ -527,11 +527,11 @@ async fn a_call_that_is_dropped_while_it_is_queued_is_not_sent() {
     });
     let client = Arc::new(client);
     for number in 0..100 {
-        let gone = tokio::time::timeout(Duration::ZERO, ask(Arc::clone(&client), number)).await;
-        assert!(gone.is_err());
+        let dropped = tokio::time::timeout(Duration::ZERO, ask(Arc::clone(&client), number)).await;
+        assert!(dropped.is_err());
     }
-    let stays = ask(Arc::clone(&client), 100);
-    let (answered, ()) = tokio::join!(stays, async { room.send(()).unwrap() });
+    let awaited = ask(Arc::clone(&client), 100);
+    let (answered, ()) = tokio::join!(awaited, async { room.send(()).unwrap() });
     assert_eq!(answered.unwrap(), 100);
     assert_eq!(*messages.lock().unwrap(), [(1, 0)]);
 }
@@ -586,9 +586,9 @@ impl Answers {
 async fn a_listener_gets_each_answer_with_the_number_of_its_call() {
     let (server, answers) = (TestServer::new(2), Arc::new(Answers::default()));
     let client = server.new_client().with_timeout(Duration::from_millis(50));
-    for (call, place) in [(11, 5), (12, 0), (13, 7)] {
+    for (call, index) in [(11, 5), (12, 0), (13, 7)] {
         client
-            .call_for(Arc::clone(&answers) as _, place, commit(call), SendTiming::Soon)
+            .call_for(Arc::clone(&answers) as _, index, commit(call), SendTiming::Soon)
             .unwrap();
     }
     let mut received = answers.wait_for(3).await;
@@ -681,7 +681,7 @@ async fn a_lingering_call_is_sent_with_the_next_urgent_one_or_after_the_linger_t
     };
     lingers_again(42).await;
     begin(prepare(Vec::new()), SendTiming::Soon);
-    // All calls have timed out by then.
+    // Waits until all calls have timed out.
     sleep(Duration::from_secs(2)).await;
     lingers_again(45).await;
     // The urgent call is batched with the lingering one, and the next call lingers again.

@@ -447,8 +447,8 @@ proptest! {
             released: Position(released),
         };
         prop_assert_eq!(&decode_bookmark(&encode_bookmark(&bookmark)).unwrap(), &bookmark);
-        let nowhere = Bookmark { position: Position(0), ..bookmark };
-        prop_assert!(decode_bookmark(&encode_bookmark(&nowhere)).is_err());
+        let without_position = Bookmark { position: Position(0), ..bookmark };
+        prop_assert!(decode_bookmark(&encode_bookmark(&without_position)).is_err());
     }
 
     #[test]
@@ -525,10 +525,10 @@ proptest! {
         transaction in transaction(), request_hash in hash(), members in members(), registration in registration()
     ) {
         let cluster = ClusterId::new("demo").unwrap();
-        let asker = members.last().unwrap().clone();
+        let inquirer = members.last().unwrap().clone();
         let inquiry = Inquiry { transaction, request_hash, members };
-        prop_assert_eq!(Inquiry::from_wire(inquiry.clone().into(), &asker).unwrap(), inquiry);
-        let registering = RegisterMessage { participant: asker, registration };
+        prop_assert_eq!(Inquiry::from_wire(inquiry.clone().into(), &inquirer).unwrap(), inquiry);
+        let registering = RegisterMessage { participant: inquirer, registration };
         prop_assert_eq!(RegisterMessage::try_from(registering.to_wire(&cluster)).unwrap(), registering);
     }
 

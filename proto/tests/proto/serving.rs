@@ -53,13 +53,13 @@ async fn connect(address: SocketAddr) -> TcpStream {
 
 /// Connects from this address of the machine.
 pub(crate) async fn connect_from(host: Ipv4Addr, address: SocketAddr) -> TcpStream {
-    let mut stream = silent_from(host, address).await;
+    let mut stream = connect_silently(host, address).await;
     // Fails if the server has closed the connection, which the next read reports.
     let _ = stream.write_all(&[PREFACE, &EMPTY_SETTINGS].concat()).await;
     stream
 }
 
-async fn silent_from(host: Ipv4Addr, address: SocketAddr) -> TcpStream {
+async fn connect_silently(host: Ipv4Addr, address: SocketAddr) -> TcpStream {
     let socket = TcpSocket::new_v4().unwrap();
     socket.bind((host, 0).into()).unwrap();
     socket.connect(address).await.unwrap()
@@ -107,7 +107,7 @@ async fn a_connection_with_repeated_protocol_errors_is_closed() {
     let mut reset = 0;
     for round in 0.. {
         let requests: Vec<u8> = (0..ROUND)
-            .flat_map(|place| forbidden_request((round * ROUND + place) * 2 + 1))
+            .flat_map(|index| forbidden_request((round * ROUND + index) * 2 + 1))
             .collect();
         stream.write_all(&requests).await.unwrap();
         while reset < (round + 1) * ROUND {
@@ -146,7 +146,7 @@ async fn one_host_cannot_take_all_slots() {
     let address = serve(32).await;
     let mut silent = Vec::new();
     for number in 0..32 {
-        silent.push(silent_from(HOST, address).await);
+        silent.push(connect_silently(HOST, address).await);
         // While enough slots are free, one host may hold many unfinished connections, as a proxy does for its clients.
         if number == 12 {
             assert!(is_served(&mut connect(address).await).await);

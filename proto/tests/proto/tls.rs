@@ -135,11 +135,11 @@ async fn one_port_accepts_tls_and_plain_text() {
 #[tokio::test]
 async fn a_refused_handshake_is_a_definite_error_with_a_reason() {
     // All authorities of one cluster have the same name.
-    let [authority, namesake, other] = ["authority", "authority", "other authority"].map(authority);
+    let [authority, same_name, other] = ["authority", "authority", "other authority"].map(authority);
     let good = authority.folder("node/1");
     let (address, _) = serve(Some(&good)).await;
     // The untrusted peer trusts the server's authority, so that the refusal comes from the end with the valid certificate.
-    let stranger = |issuer: &Authority| {
+    let untrusted_peer = |issuer: &Authority| {
         let folder = issuer.folder("node/2");
         fs::write(folder.join("ca.crt"), authority.pem()).unwrap();
         // The certificate itself is valid: peers that trust its issuer would accept it.
@@ -152,8 +152,8 @@ async fn a_refused_handshake_is_a_definite_error_with_a_reason() {
     };
     let node = |valid| authority.folder_for("spiffe://test/node/2", valid);
     for (folder, as_client, as_server) in [
-        stranger(&namesake),
-        stranger(&other),
+        untrusted_peer(&same_name),
+        untrusted_peer(&other),
         (
             node(Validity::InThePast),
             "expired or not yet valid",
@@ -389,8 +389,8 @@ fn switch(link: &Path, folder: &Path) {
 async fn certificates_rotate_with_open_connections() {
     let (first, second) = (authority("first"), authority("second"));
     let (node, client) = (first.folder("node/1"), first.folder("client/a"));
-    let place = tempfile::tempdir().unwrap();
-    let link = place.path().join("certificates");
+    let directory = tempfile::tempdir().unwrap();
+    let link = directory.path().join("certificates");
     switch(&link, &node);
     let (address, credentials) = serve(Some(&link)).await;
     let credentials = credentials.unwrap();
@@ -426,21 +426,21 @@ async fn certificates_rotate_with_open_connections() {
 #[tokio::test]
 async fn a_reload_refuses_certificates_that_do_not_fit_the_process() {
     let (authority, other) = (authority("authority"), authority("other authority"));
-    let place = tempfile::tempdir().unwrap();
-    let link = place.path().join("certificates");
+    let directory = tempfile::tempdir().unwrap();
+    let link = directory.path().join("certificates");
     switch(&link, &authority.folder("node/1"));
     let (address, credentials) = serve(Some(&link)).await;
     let credentials = credentials.unwrap();
     let untrusted = other.folder("node/1");
     fs::write(untrusted.join("ca.crt"), authority.pem()).unwrap();
-    let unfit = [
+    let unsuitable = [
         authority.folder("node/2"),
         authority.folder_for("spiffe://shop/node/1", Validity::Always),
         authority.folder_for("spiffe://test/node/1", Validity::InThePast),
         untrusted,
         authority.folder_of_client("spiffe://test/node/1"),
     ];
-    for (refused, folder) in (1..).zip(unfit) {
+    for (refused, folder) in (1..).zip(unsuitable) {
         switch(&link, &folder);
         until(async || credentials.failed_reloads() == refused).await;
         assert_eq!(credentials.principal().to_string(), "spiffe://test/node/1");
@@ -455,8 +455,8 @@ async fn a_reload_refuses_certificates_that_do_not_fit_the_process() {
 #[tokio::test]
 async fn a_postdated_certificate_is_loaded_once_it_is_valid() {
     let authority = authority("authority");
-    let place = tempfile::tempdir().unwrap();
-    let link = place.path().join("certificates");
+    let directory = tempfile::tempdir().unwrap();
+    let link = directory.path().join("certificates");
     switch(&link, &authority.folder("node/1"));
     let credentials = Credentials::open(&link).unwrap();
     let mut later = Duration::from_secs(3);

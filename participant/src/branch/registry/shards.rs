@@ -30,16 +30,16 @@ impl Shards {
 
     pub(super) fn lock(&self, transaction: TransactionId) -> MutexGuard<'_, Shard> {
         // The low bits of an id are random.
-        let place = (transaction.as_u128() % SHARDS as u128) as usize;
-        self.locked(&self.shards[place])
+        let index = (transaction.as_u128() % SHARDS as u128) as usize;
+        self.lock_or_stop(&self.shards[index])
     }
 
     /// Locks the shards in sequence.
     pub(super) fn each(&self) -> impl Iterator<Item = MutexGuard<'_, Shard>> {
-        self.shards.iter().map(|shard| self.locked(shard))
+        self.shards.iter().map(|shard| self.lock_or_stop(shard))
     }
 
-    fn locked<'a>(&self, shard: &'a Mutex<Shard>) -> MutexGuard<'a, Shard> {
+    fn lock_or_stop<'a>(&self, shard: &'a Mutex<Shard>) -> MutexGuard<'a, Shard> {
         shard.lock().unwrap_or_else(|poisoned| {
             // An assertion failed while a branch changed, so its state is unknown.
             self.lifecycle.stop(StopReason::Broken);

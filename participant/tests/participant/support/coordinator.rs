@@ -36,11 +36,11 @@ struct CoordinatorState {
     /// Serial numbers of revoked certificates.
     revoked: Vec<String>,
     /// Receives each registration, which then waits for permission to continue.
-    register_after: Option<mpsc::UnboundedSender<oneshot::Sender<()>>>,
+    registration_gate: Option<mpsc::UnboundedSender<oneshot::Sender<()>>>,
     failing_inquiries: u32,
     refused_inquiry: Option<TransactionId>,
     /// The transaction whose inquiry is refused, while the rest of the call is answered.
-    refused_alone: Option<TransactionId>,
+    refused_answer: Option<TransactionId>,
     /// Number of transaction ids handed out, from 1 on.
     begun: u128,
     /// The commit and abort requests of initiators.
@@ -116,7 +116,7 @@ impl FakeCoordinator {
     }
 
     /// Sets the identity of its cluster.
-    pub(crate) fn belong_to(&self, identity: ClusterIdentity) {
+    pub(crate) fn set_identity(&self, identity: ClusterIdentity) {
         self.state.lock().unwrap().identity = Some(identity);
     }
 
@@ -133,7 +133,7 @@ impl FakeCoordinator {
     /// Holds every further registration before it is answered.
     pub(crate) fn hold_registrations(&self) -> HeldRegistrations {
         let (sender, begun) = mpsc::unbounded_channel();
-        self.state.lock().unwrap().register_after = Some(sender);
+        self.state.lock().unwrap().registration_gate = Some(sender);
         HeldRegistrations { begun, permit: None }
     }
 
@@ -148,7 +148,7 @@ impl FakeCoordinator {
 
     /// Refuses the inquiry about this transaction, and answers the rest of the call.
     pub(crate) fn refuse_to_answer_about(&self, transaction: Option<TransactionId>) {
-        self.state.lock().unwrap().refused_alone = transaction;
+        self.state.lock().unwrap().refused_answer = transaction;
     }
 
     pub(crate) fn inquiries(&self) -> Vec<v1::InquireRequest> {
@@ -197,7 +197,7 @@ impl Coordinator for CoordinatorService {
         let answer = |inquiry: v1::Inquiry| {
             let transaction = transaction_from_wire(&inquiry.transaction).unwrap();
             let answer = match state.decisions.get(&transaction) {
-                _ if state.refused_alone == Some(transaction) => InquiryAnswer::Refused {
+                _ if state.refused_answer == Some(transaction) => InquiryAnswer::Refused {
                     reason: Some(ErrorReason::UnknownParticipant),
                     message: "simulated refusal".to_owned(),
                 },
@@ -216,8 +216,8 @@ impl Coordinator for CoordinatorService {
         &self,
         request: Request<v1::RegisterRequest>,
     ) -> Result<Response<v1::RegisterReply>, Status> {
-        let register_after = self.0.lock().unwrap().register_after.clone();
-        if let Some(begun) = register_after {
+        let registration_gate = self.0.lock().unwrap().registration_gate.clone();
+        if let Some(begun) = registration_gate {
             let (permit, released) = oneshot::channel();
             // The receiver may have been dropped.
             let _ = begun.send(permit);

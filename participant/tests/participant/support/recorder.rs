@@ -40,10 +40,10 @@ pub(crate) struct Recorder {
     /// Calls of these kinds wait.
     held: watch::Sender<BTreeSet<Call>>,
     /// Runs at the beginning of each call.
-    first: Arc<OnceLock<FirstHook>>,
+    hook: Arc<OnceLock<Hook>>,
 }
 
-type FirstHook = Box<dyn Fn(TransactionId) + Send + Sync>;
+type Hook = Box<dyn Fn(TransactionId) + Send + Sync>;
 
 #[derive(Default)]
 struct State {
@@ -86,14 +86,14 @@ impl Recorder {
         Self {
             state: Arc::default(),
             held: watch::Sender::new(BTreeSet::new()),
-            first: Arc::default(),
+            hook: Arc::default(),
         }
     }
 
     /// Runs the hook at the beginning of each further call.
-    pub(crate) fn before_each_call(&self, first: impl Fn(TransactionId) + Send + Sync + 'static) {
+    pub(crate) fn before_each_call(&self, hook: impl Fn(TransactionId) + Send + Sync + 'static) {
         assert!(
-            self.first.set(Box::new(first)).is_ok(),
+            self.hook.set(Box::new(hook)).is_ok(),
             "before_each_call was called twice"
         );
     }
@@ -220,8 +220,8 @@ impl Recorder {
     }
 
     async fn begin(&self, call: Call, transaction: TransactionId) -> Result<RunningCall, ResourceError> {
-        if let Some(first) = self.first.get() {
-            first(transaction);
+        if let Some(hook) = self.hook.get() {
+            hook(transaction);
         }
         let failure = {
             let mut state = self.lock();

@@ -171,7 +171,7 @@ fn admit(
 
 /// The reason and the remedy.
 fn explain(error: &Error) -> String {
-    let known = match error {
+    let explanation = match error {
         Error::AlertReceived(alert) => match alert {
             AlertDescription::CertificateExpired => {
                 "the peer refused the certificate of this process as expired or not yet valid: renew it, or correct the clocks"
@@ -219,5 +219,5 @@ fn explain(error: &Error) -> String {
         }
         _ => return format!("TLS failed: {error}"),
     };
-    known.to_owned()
+    explanation.to_owned()
 }

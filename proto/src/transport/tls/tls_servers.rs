@@ -20,18 +20,18 @@ pub(super) struct TlsServers {
 
 impl TlsServers {
     pub(super) fn note(&self, address: &str, server: &Server) {
-        let mut seen = self.remembered();
+        let mut seen = self.lock_and_purge();
         if seen.len() < MAX_SERVERS {
             seen.insert((address.to_owned(), server.clone()), Instant::now());
         }
     }
 
     pub(super) fn contains(&self, address: &str, server: &Server) -> bool {
-        let seen = self.remembered();
+        let seen = self.lock_and_purge();
         seen.len() >= MAX_SERVERS || seen.contains_key(&(address.to_owned(), server.clone()))
     }
 
-    fn remembered(&self) -> MutexGuard<'_, HashMap<(String, Server), Instant>> {
+    fn lock_and_purge(&self) -> MutexGuard<'_, HashMap<(String, Server), Instant>> {
         let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
         seen.retain(|_, at| at.elapsed() < REMEMBERED_FOR);
         seen
