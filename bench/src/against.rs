@@ -129,11 +129,11 @@ struct ReportedLatency {
 }
 
 impl Comparison {
-    /// Measures all pairs. `say` receives progress messages.
-    pub async fn run(&self, say: impl Fn(&str)) -> Result<ComparisonResult, CompareError> {
+    /// Measures all pairs. `progress` receives progress messages.
+    pub async fn run(&self, progress: impl Fn(&str)) -> Result<ComparisonResult, CompareError> {
         let mut pairs = Vec::new();
         for number in 1..=self.pairs {
-            say(&format!("pair {number} of {}", self.pairs));
+            progress(&format!("pair {number} of {}", self.pairs));
             // The order alternates, so that a machine that slows down favours neither build.
             let pair = if number % 2 == 1 {
                 let other = self.turn(&self.other).await?;
@@ -326,7 +326,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let this = build(folder.path(), "this", &figures(1.0, 1.0, 1.0));
         let missing = folder.path().join("missing");
-        for (other, said) in [
+        for (other, expected) in [
             (missing, "missing: No such file or directory"),
             (
                 "/bin/false".into(),
@@ -339,7 +339,7 @@ mod tests {
         ] {
             let refused = comparison(folder.path(), other, this.clone()).run(|_| ()).await;
             let error = refused.unwrap_err().to_string();
-            assert!(error.contains(said), "{error}");
+            assert!(error.contains(expected), "{error}");
         }
     }
 }

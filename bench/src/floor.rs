@@ -15,9 +15,9 @@ use crate::wire::EchoRequest;
 use crate::wire::probe_client::ProbeClient;
 
 /// Samples in one measurement, of forced writes or of calls.
-const ROUND: usize = 100;
+const SAMPLES: usize = 100;
 /// Bytes in one write: about the size of one transaction's record.
-const WRITE: usize = 256;
+const WRITE_BYTES: usize = 256;
 
 /// The hardware floor: median latencies of a forced write and of a call, in microseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
@@ -49,8 +49,8 @@ pub(crate) async fn time_fdatasync(folder: &Path) -> io::Result<f64> {
 /// The latency of a call to this process, in microseconds.
 pub(crate) async fn time_echo(process: Channel) -> Result<f64, Status> {
     let mut process = ProbeClient::new(process);
-    let mut times = Vec::with_capacity(ROUND);
-    for _ in 0..ROUND {
+    let mut times = Vec::with_capacity(SAMPLES);
+    for _ in 0..SAMPLES {
         let began = Instant::now();
         process.echo(EchoRequest {}).await?;
         times.push(began.elapsed().as_secs_f64() * 1e6);
@@ -60,15 +60,15 @@ pub(crate) async fn time_echo(process: Channel) -> Result<f64, Status> {
 
 fn force_writes(path: &Path) -> io::Result<Vec<f64>> {
     let file = File::create(path)?;
-    file.write_all_at(&vec![0; ROUND * WRITE], 0)?;
+    file.write_all_at(&vec![0; SAMPLES * WRITE_BYTES], 0)?;
     file.sync_all()?;
-    let time = |place: usize| {
+    let time = |index: usize| {
         let began = Instant::now();
-        file.write_all_at(&[1; WRITE], (place * WRITE) as u64)?;
+        file.write_all_at(&[1; WRITE_BYTES], (index * WRITE_BYTES) as u64)?;
         file.sync_data()?;
         Ok(began.elapsed().as_secs_f64() * 1e6)
     };
-    (0..ROUND).map(time).collect()
+    (0..SAMPLES).map(time).collect()
 }
 
 #[cfg(test)]
@@ -79,7 +79,7 @@ mod tests {
     fn every_forced_write_is_timed() {
         let folder = tempfile::tempdir().unwrap();
         let times = force_writes(&folder.path().join("floor")).unwrap();
-        assert_eq!(times.len(), ROUND);
+        assert_eq!(times.len(), SAMPLES);
         assert!(times.iter().all(|&time| time > 0.0));
     }
 }

@@ -26,7 +26,7 @@ pub use cluster::coordinator::{CoordinatorError, serve as serve_coordinator};
 pub use cluster::stage::StageError;
 pub use cluster::world::{ClusterSettings, MAX_MEMBERS, Size};
 pub use databases::{DatabaseUrl, PoolSizes, Storage};
-pub use experiments::in_turns::MembersTurn;
+pub use experiments::interleaving::MembersTurn;
 pub use experiments::leader_kill::{Kill, LeaderKills};
 pub use experiments::point::{Point, PointResult, Turns};
 pub use experiments::single_transaction::SingleTransactionTurn;

@@ -76,7 +76,7 @@ async fn run(arguments: Arguments) -> Result<(), AnyError> {
         pools: arguments.pools,
         tls: arguments.tls,
     };
-    let say = |doing: &str| drop(writeln!(io::stderr(), "bench: {doing}"));
+    let progress = |message: &str| drop(writeln!(io::stderr(), "bench: {message}"));
     let mut plan = if arguments.quick {
         Plan::quick()
     } else {
@@ -93,20 +93,20 @@ async fn run(arguments: Arguments) -> Result<(), AnyError> {
             one,
             pairs: arguments.pairs,
         };
-        return print(&comparison.run(say).await?, arguments.json);
+        return print(&comparison.run(progress).await?, arguments.json);
     }
     if let Some(one) = arguments.one() {
         return print(&single_point::measure(&settings, one).await?, arguments.json);
     }
     if let Some(decisions) = arguments.retained {
-        let retained = retained::measure(&settings, decisions, plan.turns, say).await?;
+        let retained = retained::measure(&settings, decisions, plan.turns, progress).await?;
         return print(&retained, arguments.json);
     }
     if settings.storage != Storage::Journal {
-        let compared = sql_comparison::measure(&settings, &plan, say).await?;
+        let compared = sql_comparison::measure(&settings, &plan, progress).await?;
         return print_lines(&compared, compared.to_json_lines(), arguments.json);
     }
-    let results = bench::run(&settings, &plan, say).await?;
+    let results = bench::run(&settings, &plan, progress).await?;
     // Prints the figures first, so that they are not lost if writing the HTML page fails.
     print_lines(&results, results.to_json_lines(), arguments.json)?;
     if let Some(file) = &arguments.html {

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use crate::cluster::stage::{Problem, Stage, StageError, on_stage};
 use crate::cluster::world::{ClusterSettings, Role, Size};
-use crate::experiments::in_turns::in_turns;
+use crate::experiments::interleaving::measure_interleaved;
 use crate::load::{Pace, PaymentMode};
 use crate::{Figures, Turns};
 
@@ -39,25 +39,25 @@ pub async fn measure(
     settings: &ClusterSettings,
     decisions: u64,
     turns: Turns,
-    say: impl Fn(&str),
+    progress: impl Fn(&str),
 ) -> Result<RetentionCost, StageError> {
     on_stage(settings, Size::USUAL, false, async |full| {
-        let mut remembered = 0;
-        while remembered < decisions {
-            say(&format!("{remembered} decisions are retained"));
-            remembered += full
+        let mut retained = 0;
+        while retained < decisions {
+            progress(&format!("{retained} decisions are retained"));
+            retained += full
                 .slice(PaymentMode::Unanimo, FILLING, FILLING_SLICE)
                 .await?
                 .made;
         }
         // Measured alternately, because the machine's speed may have changed while decisions accumulated.
         let compared = on_stage(settings, Size::USUAL, false, async |new| {
-            in_turns(new, full, MEASURED, turns).await
+            measure_interleaved(new, full, MEASURED, turns).await
         });
         let (new, filled) = compared.await.map_err(Box::new)?;
         let (new, filled) = (Figures::of(&new), Figures::of(&filled));
         Ok(RetentionCost {
-            decisions: remembered + filled.made,
+            decisions: retained + filled.made,
             added_mib: filled.coordinator_mib() - new.coordinator_mib(),
             per_second: filled.per_second,
             per_second_new: new.per_second,

@@ -6,7 +6,7 @@ use std::time::Duration;
 use thiserror::Error;
 
 use crate::cluster::stage::StageError;
-use crate::experiments::in_turns::measure_members;
+use crate::experiments::interleaving::measure_members;
 use crate::experiments::leader_kill::{self, LeaderKills};
 use crate::experiments::{single_transaction, tls_cost};
 use crate::summary::find;
@@ -19,7 +19,7 @@ use crate::{
 /// The plan of a run.
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// The settings to measure.
+    /// The points to measure.
     pub points: Vec<Point>,
     /// Number and length of the turns at each point.
     pub turns: Turns,
@@ -73,7 +73,7 @@ impl Plan {
     /// All points.
     pub fn full() -> Self {
         let in_flight = |count| Point::new(Pace::InFlight(count));
-        let stepwise = |point: Point| Point {
+        let with_interactive = |point: Point| Point {
             modes: vec![
                 PaymentMode::Baseline,
                 PaymentMode::Unanimo,
@@ -81,7 +81,7 @@ impl Plan {
             ],
             ..point
         };
-        let among = |members| Point {
+        let with_members = |members| Point {
             size: Size {
                 members,
                 ..Size::USUAL
@@ -102,16 +102,16 @@ impl Plan {
         };
         Self {
             points: vec![
-                stepwise(in_flight(1)),
-                stepwise(in_flight(16)),
+                with_interactive(in_flight(1)),
+                with_interactive(in_flight(16)),
                 in_flight(64),
                 hot,
                 five_coordinators,
-                stepwise(in_flight(256)),
+                with_interactive(in_flight(256)),
                 in_flight(1024),
-                among(3),
-                among(5),
-                among(10),
+                with_members(3),
+                with_members(5),
+                with_members(10),
             ],
             turns: Turns {
                 count: 5,
@@ -143,19 +143,23 @@ impl Plan {
     }
 }
 
-/// Measures everything. `say` receives progress messages.
-pub async fn run(settings: &ClusterSettings, plan: &Plan, say: impl Fn(&str)) -> Result<Results, RunError> {
+/// Measures everything. `progress` receives progress messages.
+pub async fn run(
+    settings: &ClusterSettings,
+    plan: &Plan,
+    progress: impl Fn(&str),
+) -> Result<Results, RunError> {
     let begun = ProcessorTime::now();
     let (mut alone, mut members, mut measured) = (Vec::new(), Vec::new(), Vec::new());
     for points in plan.points.chunks(plan.points.len().div_ceil(plan.groups.get())) {
-        say("1 in flight, with the hardware floor");
+        progress("1 in flight, with the hardware floor");
         alone.extend(single_transaction::measure(settings, plan.turns).await?);
         if plan.members {
-            say("16 in flight, 2 and 10 members in turns");
+            progress("16 in flight, 2 and 10 members in turns");
             members.extend(measure_members(settings, plan.turns).await?);
         }
         for point in points {
-            say(&point.to_string());
+            progress(&point.to_string());
             let point = point.measure(settings, plan.turns).await?;
             if point.point.pace == Pace::InFlight(1) {
                 let mut modes = point.modes.iter();
@@ -167,17 +171,17 @@ pub async fn run(settings: &ClusterSettings, plan: &Plan, say: impl Fn(&str)) ->
     let half_rate = find(&measured, PaymentMode::Unanimo, 64, 2).map(|figures| figures.per_second / 2.0);
     if let Some(per_second) = half_rate.filter(|_| plan.open_loop) {
         let point = Point::new(Pace::PerSecond(per_second.round()));
-        say(&point.to_string());
+        progress(&point.to_string());
         measured.push(point.measure(settings, plan.turns).await?);
     }
     let mut tls = None;
     if plan.tls {
-        say("1 and 256 in flight, with TLS and in plain text in turns");
+        progress("1 and 256 in flight, with TLS and in plain text in turns");
         tls = Some(tls_cost::measure(settings, plan.turns).await?);
     }
     let mut kills = None;
     if plan.kills > 0 {
-        say("the leader is killed");
+        progress("the leader is killed");
         kills = Some(leader_kill::measure(settings, plan.kills).await?);
     }
     let processors = ProcessorTime::now().zip(begun);

@@ -70,21 +70,21 @@ pub enum SqlComparisonError {
     PromiseWrites(BoxError),
 }
 
-/// Counts the forced writes of promises, then measures the three modes at each concurrency. `say` receives progress messages.
+/// Counts the forced writes of promises, then measures the three modes at each concurrency. `progress` receives progress messages.
 pub async fn measure(
     settings: &ClusterSettings,
     plan: &Plan,
-    say: impl Fn(&str),
+    progress: impl Fn(&str),
 ) -> Result<SqlComparison, SqlComparisonError> {
     let begun = ProcessorTime::now();
-    say("forced writes of promises");
+    progress("forced writes of promises");
     let counted = count_promise_writes(settings).await;
     let forced_writes_per_promise = counted.map_err(SqlComparisonError::PromiseWrites)?;
     let turns = plan.turns.count * plan.groups.get();
     let point = async |in_flight| {
         let mut point = Point::new(Pace::InFlight(in_flight));
         point.modes = vec![PaymentMode::Baseline, PaymentMode::Prepared, PaymentMode::Unanimo];
-        say(&point.to_string());
+        progress(&point.to_string());
         MeasuredPoint::measure(settings, point, turns, plan.turns.lasting).await
     };
     let [one, sixteen, sixty_four] = [point(1).await?, point(16).await?, point(64).await?];

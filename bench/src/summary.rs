@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 
-use crate::experiments::in_turns::ten_over_two;
+use crate::experiments::interleaving::ten_over_two;
 use crate::experiments::leader_kill::LeaderKills;
 use crate::experiments::single_transaction::over_floor;
 use crate::experiments::tls_cost::TlsCost;
@@ -46,7 +46,6 @@ pub struct Summary {
 }
 
 impl Summary {
-    /// Computes the figures.
     pub(crate) fn of(
         measured: &[PointResult],
         alone: &[SingleTransactionTurn],

@@ -109,6 +109,12 @@ fn compare_with_sql(bank: &str) {
         assert_eq!(summary[ratio], summary["spread"][ratio]["median"]);
     }
     let lines = text.lines().map(serde_json::from_str::<serde_json::Value>);
+    let modes: Vec<_> = lines
+        .clone()
+        .take(3)
+        .map(|line| line.unwrap()["way"].take())
+        .collect();
+    assert_eq!(modes, ["baseline", "prepared", "unanimo"]);
     let server =
         lines.map(|line| line.unwrap()["processes"]["bank-00-server"]["cpu_seconds_per_1000"].as_f64());
     assert!(server.flatten().sum::<f64>() > 0.0, "{text}");

@@ -143,8 +143,8 @@ impl Observer {
             processes: BTreeMap::from([(LOAD.to_owned(), resource_usage(Usage::of(std::process::id())?, 0))]),
         };
         for (role, process) in world.processes() {
-            let asked = self.probes[&role].clone().get_syncs(GetSyncsRequest {}).await;
-            let syncs = asked.map_err(|status| ObserverError::Unreachable {
+            let reply = self.probes[&role].clone().get_syncs(GetSyncsRequest {}).await;
+            let syncs = reply.map_err(|status| ObserverError::Unreachable {
                 role: role.to_string(),
                 status,
             })?;

@@ -96,27 +96,27 @@ pub(crate) enum Problem {
     },
 }
 
-/// Starts a cluster, runs `play` on it, and audits the balances. When this returns or is dropped, all processes have ended and
+/// Starts a cluster, runs `experiment` on it, and audits the balances. When this returns or is dropped, all processes have ended and
 /// their data is removed.
 pub(crate) async fn on_stage<T>(
     settings: &ClusterSettings,
     size: Size,
     hot: bool,
-    play: impl AsyncFnOnce(&mut Stage<'_>) -> Result<T, Problem>,
+    experiment: impl AsyncFnOnce(&mut Stage<'_>) -> Result<T, Problem>,
 ) -> Result<T, StageError> {
     let started = World::start(settings, size).await;
     let mut world = started.map_err(|error| StageError {
         problem: Box::new(error.into()),
         logs: String::new(),
     })?;
-    let played = async {
+    let result = async {
         let mut stage = Stage::prepare(&mut world, hot).await?;
-        let played = play(&mut stage).await?;
+        let result = experiment(&mut stage).await?;
         stage.audit_balances().await?;
-        Ok(played)
+        Ok(result)
     };
-    let played = played.await;
-    played.map_err(|problem| StageError {
+    let result = result.await;
+    result.map_err(|problem| StageError {
         problem: Box::new(problem),
         logs: world.log_tails(),
     })

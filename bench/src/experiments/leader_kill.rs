@@ -117,11 +117,11 @@ async fn kill_leaders(stage: &mut Stage<'_>, started: Instant, kills: u32) -> Re
 /// Evaluates the payments between a kill and `until`. The payments are sorted by end time.
 fn evaluate_kill(outage: &Outage, until: Instant, started: Instant, made: &[Call]) -> Kill {
     let milliseconds = |time: Duration| time.as_secs_f64() * 1000.0;
-    let hit = made
+    let affected = made
         .iter()
         .filter(|call| (outage.at..until).contains(&call.ended));
-    let longest = hit.clone().map(|call| call.ended - call.began).max();
-    let ends: Vec<Instant> = hit.map(|call| call.ended).collect();
+    let longest = affected.clone().map(|call| call.ended - call.began).max();
+    let ends: Vec<Instant> = affected.map(|call| call.ended).collect();
     let gaps = std::iter::once(&outage.at)
         .chain(&ends)
         .zip(ends.iter().chain([&until]));

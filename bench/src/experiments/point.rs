@@ -37,7 +37,7 @@ pub struct Turns {
 /// The results of a point.
 #[derive(Clone, Debug)]
 pub struct PointResult {
-    /// The settings that were measured.
+    /// The point that was measured.
     pub point: Point,
     /// The figures of each mode.
     pub modes: BTreeMap<PaymentMode, Figures>,

@@ -23,16 +23,16 @@ pub(crate) async fn measure(
     turns: Turns,
 ) -> Result<Vec<SingleTransactionTurn>, StageError> {
     on_stage(settings, Size::USUAL, false, async |stage| {
-        let mut alone = Vec::new();
+        let mut results = Vec::new();
         for _ in 0..turns.count {
             let floor = measure_floor(stage).await?;
             let slice = stage
                 .slice(PaymentMode::Unanimo, Pace::InFlight(1), turns.lasting)
                 .await?;
             let transaction = slice.median_us();
-            alone.push(SingleTransactionTurn { floor, transaction });
+            results.push(SingleTransactionTurn { floor, transaction });
         }
-        Ok(alone)
+        Ok(results)
     })
     .await
 }

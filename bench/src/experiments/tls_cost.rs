@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 
-use super::in_turns::in_turns;
+use super::interleaving::measure_interleaved;
 use crate::cluster::stage::{StageError, on_stage};
 use crate::figures::Slice;
 use crate::{ClusterSettings, Pace, Ratio, Size, Turns};
@@ -18,14 +18,14 @@ pub struct TlsCost {
 
 /// Alternates between a TLS cluster and a plaintext cluster, with 1 and then 256 in flight.
 pub(crate) async fn measure(settings: &ClusterSettings, turns: Turns) -> Result<TlsCost, StageError> {
-    let [secured, open] = [true, false].map(|tls| ClusterSettings {
+    let [tls_settings, plain_settings] = [true, false].map(|tls| ClusterSettings {
         tls,
         ..settings.clone()
     });
-    on_stage(&secured, Size::USUAL, false, async |with_tls| {
-        let compared = on_stage(&open, Size::USUAL, false, async |plain| {
-            let alone = in_turns(with_tls, plain, Pace::InFlight(1), turns).await?;
-            let loaded = in_turns(with_tls, plain, Pace::InFlight(256), turns).await?;
+    on_stage(&tls_settings, Size::USUAL, false, async |with_tls| {
+        let compared = on_stage(&plain_settings, Size::USUAL, false, async |plain| {
+            let alone = measure_interleaved(with_tls, plain, Pace::InFlight(1), turns).await?;
+            let loaded = measure_interleaved(with_tls, plain, Pace::InFlight(256), turns).await?;
             Ok(TlsCost {
                 ratio_tls_throughput_256: ratio(&loaded, |slice| slice.per_second),
                 ratio_tls_latency_1: ratio(&alone, Slice::median_us),

@@ -46,10 +46,10 @@ async fn closed_loop(
     in_flight: usize,
     until: Instant,
 ) -> Result<Calls, PayError> {
-    let mut places = JoinSet::new();
+    let mut workers = JoinSet::new();
     for _ in 0..in_flight {
         let payer = payer.clone();
-        places.spawn(async move {
+        workers.spawn(async move {
             let mut calls = Calls::default();
             let mut began = Instant::now();
             while began < until {
@@ -61,7 +61,7 @@ async fn closed_loop(
             Ok(calls)
         });
     }
-    gather(places).await
+    gather(workers).await
 }
 
 /// Latency counts from the scheduled time, so queueing is included (no coordinated omission).
@@ -73,8 +73,8 @@ async fn open_loop(
 ) -> Result<Calls, PayError> {
     let mut payments = JoinSet::new();
     let started = Instant::now();
-    for place in 0_u32.. {
-        let due = started + Duration::from_secs_f64(f64::from(place) / per_second);
+    for index in 0_u32.. {
+        let due = started + Duration::from_secs_f64(f64::from(index) / per_second);
         if due >= until {
             break;
         }

@@ -153,13 +153,13 @@ impl Payer {
     fn changes(&self) -> impl Iterator<Item = Change> {
         let AccountRange { count, hot } = self.accounts;
         let others = self.banks.len() as i64 - 1;
-        (0..=others).map(move |place| Change {
-            account: if hot && place == 0 {
+        (0..=others).map(move |index| Change {
+            account: if hot && index == 0 {
                 0
             } else {
                 rand::rng().random_range(0..count)
             },
-            amount: if place == 0 { -others } else { 1 },
+            amount: if index == 0 { -others } else { 1 },
         })
     }
 }
@@ -184,7 +184,7 @@ mod tests {
     async fn a_payment_creates_no_money() {
         for members in [2, 3, 10] {
             let channel = TcpConnector::default().channel("127.0.0.1:1").unwrap();
-            let bank = |place| (format!("bank-{place}").parse().unwrap(), channel.clone());
+            let bank = |index| (format!("bank-{index}").parse().unwrap(), channel.clone());
             let payer = Payer {
                 client: Client::connect("test".parse().unwrap(), ["127.0.0.1:1"]).unwrap(),
                 banks: (0..members).map(bank).collect(),

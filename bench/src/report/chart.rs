@@ -13,8 +13,8 @@ pub(crate) struct Axis {
     /// The text shown along the axis.
     pub(crate) name: &'static str,
     scale: Scale,
-    least: f64,
-    most: f64,
+    min: f64,
+    max: f64,
     ticks: Vec<f64>,
 }
 
@@ -43,23 +43,23 @@ pub(crate) struct Chart {
 }
 
 impl Axis {
-    /// An axis from zero to at least `most`.
-    pub(crate) fn linear(name: &'static str, most: f64) -> Self {
-        let step = nice_step(most / 5.0);
-        let steps = (most / step).ceil().max(1.0);
+    /// An axis from zero to at least `max`.
+    pub(crate) fn linear(name: &'static str, max: f64) -> Self {
+        let step = nice_step(max / 5.0);
+        let steps = (max / step).ceil().max(1.0);
         Self {
             name,
             scale: Scale::Linear,
-            least: 0.0,
-            most: steps * step,
+            min: 0.0,
+            max: steps * step,
             ticks: (0..=steps as u32).map(|tick| f64::from(tick) * step).collect(),
         }
     }
 
-    /// A logarithmic axis that covers `least` to `most`, with ticks at powers of ten.
-    pub(crate) fn logarithmic(name: &'static str, least: f64, most: f64) -> Self {
-        let first = least.log10().floor() as i32;
-        let last = (most.log10().ceil() as i32).max(first + 1);
+    /// A logarithmic axis that covers `min` to `max`, with ticks at powers of ten.
+    pub(crate) fn logarithmic(name: &'static str, min: f64, max: f64) -> Self {
+        let first = min.log10().floor() as i32;
+        let last = (max.log10().ceil() as i32).max(first + 1);
         let ticks: Vec<f64> = (first..=last).map(|power| 10_f64.powi(power)).collect();
         Self::logarithmic_at(name, ticks)
     }
@@ -69,20 +69,20 @@ impl Axis {
         Self {
             name,
             scale: Scale::Logarithmic,
-            least: ticks[0],
-            most: ticks[ticks.len() - 1],
+            min: ticks[0],
+            max: ticks[ticks.len() - 1],
             ticks,
         }
     }
 
     /// Relative position of a value on the axis, from 0 to 1.
-    fn share(&self, value: f64) -> f64 {
+    fn relative_position(&self, value: f64) -> f64 {
         let along = |value: f64| match self.scale {
             Scale::Linear => value,
-            Scale::Logarithmic => value.max(self.least).log10(),
+            Scale::Logarithmic => value.max(self.min).log10(),
         };
-        let share = (along(value) - along(self.least)) / (along(self.most) - along(self.least));
-        share.clamp(0.0, 1.0)
+        let relative_position = (along(value) - along(self.min)) / (along(self.max) - along(self.min));
+        relative_position.clamp(0.0, 1.0)
     }
 }
 
@@ -112,26 +112,26 @@ impl Chart {
             let x = self.place_x(mark);
             add(line("mark", (x, TOP), (x, bottom)));
         }
-        for (place, series) in self.series.iter().enumerate() {
-            add(self.line_of(place, series));
+        for (index, series) in self.series.iter().enumerate() {
+            add(self.line_of(index, series));
         }
         svg.push_str("</svg>\n");
         svg
     }
 
     fn place_x(&self, value: f64) -> f64 {
-        LEFT + self.x.share(value) * (WIDTH - LEFT - RIGHT)
+        LEFT + self.x.relative_position(value) * (WIDTH - LEFT - RIGHT)
     }
 
     fn place_y(&self, value: f64) -> f64 {
-        TOP + (1.0 - self.y.share(value)) * (HEIGHT - TOP - BOTTOM)
+        TOP + (1.0 - self.y.relative_position(value)) * (HEIGHT - TOP - BOTTOM)
     }
 
     fn legend(&self) -> String {
         let mut legend = String::new();
         let mut x = 90.0;
-        for (place, series) in self.series.iter().enumerate() {
-            let class = class(place);
+        for (index, series) in self.series.iter().enumerate() {
+            let class = class(index);
             let _ = writeln!(legend, "<circle class=\"{class}\" cx=\"{x}\" cy=\"30\" r=\"4\"/>");
             legend.push_str(&text("name", x + 8.0, 34.0, &series.name));
             x += 30.0 + 6.0 * series.name.len() as f64;
@@ -139,22 +139,25 @@ impl Chart {
         legend
     }
 
-    fn line_of(&self, place: usize, series: &Series) -> String {
-        let class = class(place);
-        let places = series
+    fn line_of(&self, index: usize, series: &Series) -> String {
+        let class = class(index);
+        let coordinates = series
             .points
             .iter()
             .map(|&(x, y)| (self.place_x(x), self.place_y(y)));
-        let path: Vec<String> = places.clone().map(|(x, y)| format!("{x:.1},{y:.1}")).collect();
+        let path: Vec<String> = coordinates
+            .clone()
+            .map(|(x, y)| format!("{x:.1},{y:.1}"))
+            .collect();
         let mut drawn = format!("<polyline class=\"{class}\" points=\"{}\"/>\n", path.join(" "));
         // Draws dots only for short series: a long series reads as a continuous curve.
         if series.points.len() <= 12 {
-            for ((x, y), (value_x, value_y)) in places.zip(&series.points) {
+            for ((x, y), (value_x, value_y)) in coordinates.zip(&series.points) {
                 let label = format!("{}: {}, {}", series.name, number(*value_x), number(*value_y));
                 let _ = writeln!(
                     drawn,
                     "<circle class=\"{class}\" cx=\"{x:.1}\" cy=\"{y:.1}\" r=\"3.5\"><title>{}</title></circle>",
-                    escaped(&label)
+                    escape(&label)
                 );
             }
         }
@@ -163,14 +166,14 @@ impl Chart {
 }
 
 /// The CSS class of the line at this index.
-fn class(place: usize) -> String {
-    format!("m{}", place % 5 + 1)
+fn class(index: usize) -> String {
+    format!("m{}", index % 5 + 1)
 }
 
 fn text(class: &str, x: f64, y: f64, text: &str) -> String {
     format!(
         "<text class=\"{class}\" x=\"{x:.1}\" y=\"{y:.1}\">{}</text>\n",
-        escaped(text)
+        escape(text)
     )
 }
 
@@ -180,7 +183,7 @@ fn line(class: &str, from: (f64, f64), to: (f64, f64)) -> String {
 }
 
 /// Escapes text for markup.
-pub(crate) fn escaped(text: &str) -> String {
+pub(crate) fn escape(text: &str) -> String {
     text.replace('&', "&amp;")
         .replace('<', "&lt;")
         .replace('>', "&gt;")
@@ -196,13 +199,13 @@ fn number(value: f64) -> String {
     }
 }
 
-/// The smallest of 1, 2 or 5 times a power of ten that is at least `least`.
-fn nice_step(least: f64) -> f64 {
-    let power = 10_f64.powf(least.max(1e-6).log10().floor());
+/// The smallest of 1, 2 or 5 times a power of ten that is at least `min`.
+fn nice_step(min: f64) -> f64 {
+    let power = 10_f64.powf(min.max(1e-6).log10().floor());
     let steps = [1.0, 2.0, 5.0, 10.0].map(|times| times * power);
     steps
         .into_iter()
-        .find(|step| *step >= least * 0.999)
+        .find(|step| *step >= min * 0.999)
         .unwrap_or(power * 10.0)
 }
 
@@ -214,11 +217,11 @@ mod tests {
     fn ticks_are_round_numbers_that_cover_the_values() {
         let axis = Axis::linear("", 4321.0);
         assert_eq!(axis.ticks, [0.0, 1000.0, 2000.0, 3000.0, 4000.0, 5000.0]);
-        assert_eq!(axis.share(2500.0), 0.5);
+        assert_eq!(axis.relative_position(2500.0), 0.5);
         let axis = Axis::logarithmic("", 0.3, 40.0);
         assert_eq!(axis.ticks.len(), 4);
-        assert!((axis.share(1.0) - 1.0 / 3.0).abs() < 1e-9);
-        assert_eq!(axis.share(0.0), 0.0);
+        assert!((axis.relative_position(1.0) - 1.0 / 3.0).abs() < 1e-9);
+        assert_eq!(axis.relative_position(0.0), 0.0);
     }
 
     #[test]

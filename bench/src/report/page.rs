@@ -1,6 +1,6 @@
 //! The results as a self-contained HTML page with charts.
 
-use super::chart::{Axis, Chart, Series, escaped};
+use super::chart::{Axis, Chart, Series, escape};
 use crate::{Figures, LeaderKills, Pace, PaymentMode, Point, PointResult, Results, Size};
 
 const STYLE: &str = include_str!("page.css");
@@ -8,27 +8,27 @@ const STYLE: &str = include_str!("page.css");
 impl Results {
     /// Renders the results as an HTML page.
     pub fn to_html(&self) -> String {
-        let steady: Vec<&PointResult> = self
+        let usual: Vec<&PointResult> = self
             .measured
             .iter()
             .filter(|measured| !measured.point.hot && measured.point.size.nodes == Size::USUAL.nodes)
             .collect();
-        let among_two = sort_by_property(&steady, |point| {
+        let by_in_flight = sort_by_property(&usual, |point| {
             (point.size.members == 2).then_some(in_flight(point)?)
         });
-        let among_many = sort_by_property(&steady, |point| {
+        let by_members = sort_by_property(&usual, |point| {
             (in_flight(point)? == 16.0).then_some(f64::from(point.size.members))
         });
         let mut charts = Vec::new();
-        if among_two.len() > 1 {
-            charts.extend([throughput(&among_two), latency(&among_two)]);
+        if by_in_flight.len() > 1 {
+            charts.extend([throughput(&by_in_flight), latency(&by_in_flight)]);
         }
-        if among_many.len() > 1 {
-            charts.push(members(&among_many));
+        if by_members.len() > 1 {
+            charts.push(members(&by_members));
         }
         charts.extend(self.kills.as_ref().map(leader_kill));
         let charts: String = charts.iter().map(Chart::to_svg).collect();
-        let table = escaped(&self.to_string());
+        let table = escape(&self.to_string());
         format!(
             "<!doctype html>\n<html lang=\"en\"><meta charset=\"utf-8\"><title>Unanimo: what a transaction costs</title>\n\
              <style>{STYLE}</style>\n<h1>What a transaction costs</h1>\n\
@@ -45,12 +45,12 @@ fn sort_by_property<'a>(
     measured: &[&'a PointResult],
     property: impl Fn(&Point) -> Option<f64>,
 ) -> SortedPoints<'a> {
-    let mut along: SortedPoints<'a> = measured
+    let mut sorted: SortedPoints<'a> = measured
         .iter()
         .filter_map(|measured| Some((property(&measured.point)?, *measured)))
         .collect();
-    along.sort_by(|(one, _), (other, _)| one.total_cmp(other));
-    along
+    sorted.sort_by(|(one, _), (other, _)| one.total_cmp(other));
+    sorted
 }
 
 fn in_flight(point: &Point) -> Option<f64> {
@@ -61,14 +61,14 @@ fn in_flight(point: &Point) -> Option<f64> {
 }
 
 /// One line for each payment mode.
-fn lines(along: &SortedPoints<'_>, place: impl Fn(f64, &Figures) -> (f64, f64)) -> Vec<Series> {
+fn lines(sorted: &SortedPoints<'_>, coordinates: impl Fn(f64, &Figures) -> (f64, f64)) -> Vec<Series> {
     let line = |mode: PaymentMode| {
-        let figures = along
+        let figures = sorted
             .iter()
             .filter_map(|(at, measured)| Some((*at, measured.modes.get(&mode)?)));
         Series {
             name: mode.name().to_owned(),
-            points: figures.map(|(at, figures)| place(at, figures)).collect(),
+            points: figures.map(|(at, figures)| coordinates(at, figures)).collect(),
         }
     };
     [
@@ -87,19 +87,19 @@ fn highest(series: &[Series]) -> f64 {
     values.map(|(_, y)| *y).fold(0.0, f64::max)
 }
 
-fn throughput(among_two: &SortedPoints<'_>) -> Chart {
-    let series = lines(among_two, |at, figures| (at, figures.per_second));
+fn throughput(by_in_flight: &SortedPoints<'_>) -> Chart {
+    let series = lines(by_in_flight, |at, figures| (at, figures.per_second));
     Chart {
         title: "Throughput against payments in flight, 2 members",
-        x: Axis::logarithmic_at("in flight", among_two.iter().map(|(at, _)| *at).collect()),
+        x: Axis::logarithmic_at("in flight", by_in_flight.iter().map(|(at, _)| *at).collect()),
         y: Axis::linear("payments a second", highest(&series)),
         series,
         marks: Vec::new(),
     }
 }
 
-fn latency(among_two: &SortedPoints<'_>) -> Chart {
-    let series = lines(among_two, |_, figures| {
+fn latency(by_in_flight: &SortedPoints<'_>) -> Chart {
+    let series = lines(by_in_flight, |_, figures| {
         (figures.per_second, figures.latency_us.p50 / 1000.0)
     });
     let points = || series.iter().flat_map(|series| &series.points);
@@ -114,11 +114,11 @@ fn latency(among_two: &SortedPoints<'_>) -> Chart {
     }
 }
 
-fn members(among_many: &SortedPoints<'_>) -> Chart {
-    let series = lines(among_many, |at, figures| (at, figures.latency_us.p50 / 1000.0));
+fn members(by_members: &SortedPoints<'_>) -> Chart {
+    let series = lines(by_members, |at, figures| (at, figures.latency_us.p50 / 1000.0));
     Chart {
         title: "Median latency against members, 16 in flight",
-        x: Axis::linear("members", among_many.last().map_or(0.0, |(at, _)| *at)),
+        x: Axis::linear("members", by_members.last().map_or(0.0, |(at, _)| *at)),
         y: Axis::linear("ms", highest(&series)),
         series,
         marks: Vec::new(),

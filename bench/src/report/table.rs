@@ -154,8 +154,8 @@ fn write_kills(f: &mut fmt::Formatter<'_>, kills: &LeaderKills) -> fmt::Result {
 }
 
 fn write_summary(f: &mut fmt::Formatter<'_>, summary: &Summary) -> fmt::Result {
-    let mut line = |name: &str, value: Option<f64>, wanted: &str| match value {
-        Some(value) => writeln!(f, "  {name:64} {value:9.3}   {wanted}"),
+    let mut line = |name: &str, value: Option<f64>, target: &str| match value {
+        Some(value) => writeln!(f, "  {name:64} {value:9.3}   {target}"),
         None => Ok(()),
     };
     line("one forced write, in us", Some(summary.floor_us.fdatasync), "")?;

@@ -21,11 +21,11 @@ impl ProcessorTime {
     fn parse(stat: &str) -> Option<Self> {
         let times = stat.strip_prefix("cpu ")?.lines().next()?;
         let times: Result<Vec<u64>, _> = times.split_ascii_whitespace().map(str::parse).collect();
-        let &[user, nice, system, _idle, _disk, hard, soft, stolen, ..] = times.ok()?.as_slice() else {
+        let &[user, nice, system, _idle, _iowait, irq, softirq, stolen, ..] = times.ok()?.as_slice() else {
             return None;
         };
         Some(Self {
-            used: user + nice + system + hard + soft,
+            used: user + nice + system + irq + softirq,
             stolen,
         })
     }
@@ -33,8 +33,8 @@ impl ProcessorTime {
     /// Steal since `before`, as a share of the CPU time that was demanded.
     pub(crate) fn stolen_since(self, before: Self) -> f64 {
         let stolen = self.stolen.saturating_sub(before.stolen) as f64;
-        let wanted = stolen + self.used.saturating_sub(before.used) as f64;
-        if wanted > 0.0 { stolen / wanted } else { 0.0 }
+        let demanded = stolen + self.used.saturating_sub(before.used) as f64;
+        if demanded > 0.0 { stolen / demanded } else { 0.0 }
     }
 }
 

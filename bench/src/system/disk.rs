@@ -40,8 +40,8 @@ pub fn folder_on_disk(named: Option<&Path>, executable: &Path) -> Result<PathBuf
     if let Some(named) = named {
         return on_disk(named);
     }
-    let beside = executable.parent().unwrap_or(Path::new("."));
-    on_disk(&std::env::temp_dir()).or_else(|_| on_disk(beside))
+    let executable_folder = executable.parent().unwrap_or(Path::new("."));
+    on_disk(&std::env::temp_dir()).or_else(|_| on_disk(executable_folder))
 }
 
 fn on_disk(folder: &Path) -> Result<PathBuf, DataFolderError> {
@@ -66,11 +66,13 @@ fn kind_of<'a>(folder: &Path, mounts: &'a str) -> Option<&'a str> {
         let mut fields = line.split(' ').skip(1);
         Some((fields.next()?, fields.next()?))
     };
-    let above = mounts
+    let ancestors = mounts
         .lines()
         .filter_map(mount)
-        .filter(|(place, _)| folder.starts_with(place));
-    above.max_by_key(|(place, _)| place.len()).map(|(_, kind)| kind)
+        .filter(|(mount_point, _)| folder.starts_with(mount_point));
+    ancestors
+        .max_by_key(|(mount_point, _)| mount_point.len())
+        .map(|(_, kind)| kind)
 }
 
 /// Bytes written so far to the block device that holds a folder. None if the system does not report them, as for overlay file systems.

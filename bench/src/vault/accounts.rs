@@ -193,8 +193,10 @@ impl Accounts {
 
     /// Writes committed changes to the books, without sync. One batch is much cheaper than individual writes.
     pub(super) fn write_unsynced(&mut self) -> Result<(), VaultError> {
-        let unwritten = self.unsynced[self.written..].iter().filter(|made| made.is_new);
-        let changes: Vec<_> = unwritten.map(|made| (made.id, made.change)).collect();
+        let unwritten = self.unsynced[self.written..]
+            .iter()
+            .filter(|applied| applied.is_new);
+        let changes: Vec<_> = unwritten.map(|applied| (applied.id, applied.change)).collect();
         self.write(&changes)?;
         self.written = self.unsynced.len();
         Ok(())
@@ -220,10 +222,10 @@ impl Accounts {
         id: TransactionId,
         change: Change,
     ) -> Result<Result<AppliedChange, Refusal>, VaultError> {
-        let made = |is_new| Ok(Ok(AppliedChange { id, change, is_new }));
+        let applied = |is_new| Ok(Ok(AppliedChange { id, change, is_new }));
         // `has` first writes all earlier changes to the books. That is required, because the balance written below includes them.
         if self.has(id)? {
-            return made(false);
+            return applied(false);
         }
         let Some(account) = account(&mut self.accounts, &self.books, change.account)? else {
             return Ok(Err(Refusal::unknown(change)));
@@ -233,14 +235,14 @@ impl Accounts {
         }
         account.apply(id, change)?;
         self.write(&[(id, change)])?;
-        made(true)
+        applied(true)
     }
 
     /// Marks changes as durable.
-    pub(super) fn settle(&mut self, made: &[AppliedChange]) {
-        for made in made.iter().filter(|made| made.is_new) {
-            if let Some(account) = self.accounts.get_mut(&made.change.account) {
-                account.unsynced_credits -= made.change.credited();
+    pub(super) fn settle(&mut self, applied: &[AppliedChange]) {
+        for applied in applied.iter().filter(|applied| applied.is_new) {
+            if let Some(account) = self.accounts.get_mut(&applied.change.account) {
+                account.unsynced_credits -= applied.change.credited();
             }
         }
     }
@@ -254,8 +256,8 @@ fn account<'a>(
 ) -> Result<Option<&'a mut Account>, VaultError> {
     Ok(match accounts.entry(number) {
         Entry::Occupied(known) => Some(known.into_mut()),
-        Entry::Vacant(place) => books.balance(number)?.map(|balance| {
-            place.insert(Account {
+        Entry::Vacant(entry) => books.balance(number)?.map(|balance| {
+            entry.insert(Account {
                 balance,
                 ..Account::default()
             })
@@ -339,8 +341,8 @@ mod tests {
         assert_eq!(accounts.promise(transaction(1), change(-70)).unwrap(), Ok(()));
         assert!(accounts.change(transaction(2), change(-31)).unwrap().is_err());
         for is_new in [true, false] {
-            let made = accounts.change(transaction(2), change(-30)).unwrap().unwrap();
-            assert_eq!(made.is_new, is_new);
+            let applied = accounts.change(transaction(2), change(-30)).unwrap().unwrap();
+            assert_eq!(applied.is_new, is_new);
         }
         assert!(accounts.change(transaction(3), change(-1)).unwrap().is_err());
         let unknown = Change {

@@ -43,7 +43,7 @@ pub(super) struct ChangeJournal {
 #[derive(Default)]
 struct DurableRecords {
     pending: Mutex<Vec<(Callback, Result<(), JournalFailure>)>>,
-    more: Notify,
+    wakeup: Notify,
 }
 
 type Callback = Box<dyn FnOnce(Result<(), JournalFailure>) + Send>;
@@ -68,7 +68,7 @@ impl ChangeJournal {
         })?;
         let written = Arc::new(DurableRecords::default());
         let notified = Arc::clone(&written);
-        journal.on_durable(move || notified.more.notify_one());
+        journal.on_durable(move || notified.wakeup.notify_one());
         let changes = Self {
             journal,
             checkpointer,
@@ -104,7 +104,7 @@ impl ChangeJournal {
     /// Runs the callbacks of durable records. Has to keep running for the lifetime of the bank.
     pub(super) async fn run_callbacks(self) {
         loop {
-            self.written.more.notified().await;
+            self.written.wakeup.notified().await;
             self.written.run_callbacks();
         }
     }
@@ -129,7 +129,7 @@ impl DurableRecords {
         self.lock().push((callback, result));
         // After a failed write no record becomes durable, so `on_durable` does not wake the callback task.
         if failed {
-            self.more.notify_one();
+            self.wakeup.notify_one();
         }
     }
 

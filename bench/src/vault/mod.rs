@@ -110,35 +110,38 @@ impl Vault {
         id: TransactionId,
         change: Change,
     ) -> Result<Result<(), Refusal>, VaultError> {
-        let made = match self.accounts().change(id, change)? {
-            Ok(made) => made,
+        let applied = match self.accounts().change(id, change)? {
+            Ok(applied) => applied,
             Err(refusal) => return Ok(Err(refusal)),
         };
-        self.until_durable(vec![made]).await?;
+        self.until_durable(vec![applied]).await?;
         Ok(Ok(()))
     }
 
     /// Returns when all committed changes are on disk.
     async fn sync(&self) -> Result<(), VaultError> {
-        let made = self.accounts().take_unsynced()?;
-        match made.is_empty() {
+        let applied = self.accounts().take_unsynced()?;
+        match applied.is_empty() {
             true => Ok(()),
-            false => self.until_durable(made).await,
+            false => self.until_durable(applied).await,
         }
     }
 
     /// Waits until applied changes are on disk, and makes their credits available.
-    async fn until_durable(&self, made: Vec<AppliedChange>) -> Result<(), VaultError> {
+    async fn until_durable(&self, applied: Vec<AppliedChange>) -> Result<(), VaultError> {
         let (sender, durable) = oneshot::channel();
         let accounts = Arc::clone(&self.accounts);
-        let changes: Vec<_> = made.iter().map(|made| (made.id, made.change)).collect();
+        let changes: Vec<_> = applied
+            .iter()
+            .map(|applied| (applied.id, applied.change))
+            .collect();
         // The callback marks the changes as durable, because this future may be dropped before the write completes.
         let callback = move |result: Result<(), JournalFailure>| {
             if result.is_ok() {
                 accounts
                     .lock()
                     .unwrap_or_else(PoisonError::into_inner)
-                    .settle(&made);
+                    .settle(&applied);
             }
             let _ = sender.send(result);
         };

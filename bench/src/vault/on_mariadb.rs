@@ -65,11 +65,11 @@ impl Reservation for AccountReservation {
     async fn cancel(&self, sql: &mut Sql, operation: &Vec<u8>) -> Result<(), BoxError> {
         let Change { account, amount } = Change::decode(operation)?;
         if amount < 0 {
-            let back = Change {
+            let refund = Change {
                 account,
                 amount: -amount,
             };
-            update(sql, back).await?;
+            update(sql, refund).await?;
             return Ok(());
         }
         let id = sql.transaction().as_u128().to_be_bytes();

@@ -66,10 +66,10 @@ impl<C: PlainConnection> PlainConnections<C> {
             Some(connection) => connection,
             None => C::connect(&self.url).await.map_err(failed)?,
         };
-        let made = connection.change(id, change, commit).await.map_err(failed)?;
+        let is_applied = connection.change(id, change, commit).await.map_err(failed)?;
         let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
         idle.push(connection);
-        match made {
+        match is_applied {
             true => Ok(Response::new(wire::ChangePlainlyReply {})),
             false => Err(Status::failed_precondition(REFUSED)),
         }

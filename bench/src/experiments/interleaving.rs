@@ -29,7 +29,7 @@ pub(crate) async fn measure_members(
     };
     on_stage(settings, size(2), false, async |two| {
         let compared = on_stage(settings, size(10), false, async |ten| {
-            in_turns(two, ten, MEMBERS_LOAD, turns).await
+            measure_interleaved(two, ten, MEMBERS_LOAD, turns).await
         });
         let (two, ten) = compared.await.map_err(Box::new)?;
         let turn = |(two, ten): (&Slice, &Slice)| MembersTurn {
@@ -47,7 +47,7 @@ pub(crate) fn ten_over_two(turns: &[MembersTurn]) -> f64 {
 }
 
 /// Measures transactions on both clusters alternately.
-pub(crate) async fn in_turns(
+pub(crate) async fn measure_interleaved(
     one: &mut Stage<'_>,
     other: &mut Stage<'_>,
     pace: Pace,
