@@ -2,7 +2,7 @@
 
 import os
 
-from containers import WORK, Container, Host, Layers, own
+from containers import WORK, Container, Host, Layers, make_folder
 
 
 class Project:
@@ -38,6 +38,6 @@ class Project:
             if not place.exists() and not options.get("nocopy"):
                 # A new volume gets the owner and the mode of the folder in the image.
                 found = os.stat(layers.path(target))
-                own(place, found.st_uid, found.st_gid, found.st_mode & 0o7777)
+                make_folder(place, found.st_uid, found.st_gid, found.st_mode & 0o7777)
             place /= options.get("subpath", "")
         layers.mount(place, target, volume.get("read_only", False))

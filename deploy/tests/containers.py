@@ -129,8 +129,8 @@ class Container(Node):
         self.main = subprocess.Popen(self.inside(words), env=self.environment, stdin=subprocess.DEVNULL)
 
 
-def own(folder, uid, gid, mode):
-    """Makes a folder with this owner."""
+def make_folder(folder, uid, gid, mode):
+    """Makes a folder with this owner and mode."""
     folder.mkdir(parents=True, exist_ok=True)
     os.chown(folder, uid, gid)
     folder.chmod(mode)

@@ -16,7 +16,7 @@ import yaml
 import containers
 import systemd
 from compose import Project
-from containers import WORK, Host, Layers, own
+from containers import WORK, Host, Layers, make_folder
 from image import Image
 from kubernetes import Pods
 from systemd import Machine
@@ -56,7 +56,7 @@ def compose(programs):
     made = image(programs)
     folder = shutil.copytree(file.parent, WORK / "compose")
     project = Project(folder, yaml.safe_load(file.read_text()), made)
-    # The first start was interrupted.
+    # Simulates a first start that was interrupted.
     maker, words = project.container("certificates")
     part = "unanimo cert init --cluster demo --folder . && rm operator/tls.crt"
     code, output = maker.run([*words[:-1], part], project.services["certificates"]["working_dir"])
@@ -172,7 +172,7 @@ def restore_kubernetes(pods, nodes, unanimo, certificates, recovery):
     configuration = pods.configuration["unanimo"]
     configuration["peers"] = "5=unanimo-1.unanimo:7101"
     configuration["unanimo-1.toml"] = configuration["unanimo-1.toml"].replace("node = 1", "node = 5")
-    pod = pods.other(recovery)
+    pod = pods.standalone(recovery)
     # Like `kubectl cp`, which writes as the user of the container.
     copy = shutil.copy(backup, pod.layers.path("/var/lib/unanimo"))
     os.chown(copy, *map(int, pod.user.split(":")))
@@ -200,9 +200,9 @@ def debian(programs):
     check("chroot", installed.root, "dpkg", "--force-unsafe-io", "--install", "/tmp/unanimo.deb")
     made = check("chroot", installed.root, "stat", "--format=%U %G %a", "/var/lib/unanimo")
     assert made == "unanimo unanimo 700\n", made
-    said = check("chroot", installed.root, "systemd-analyze", "verify", "--man=no", "unanimo.service")
+    warnings = check("chroot", installed.root, "systemd-analyze", "verify", "--man=no", "unanimo.service")
     # systemd-analyze reports an unknown key, and succeeds.
-    assert "unanimo" not in said, said
+    assert "unanimo" not in warnings, warnings
     hosts = {node: Host(f"node-{node}.internal") for node in NODES}
     certificates = make_certificates(programs)
     machines = []
@@ -256,11 +256,11 @@ def restore_debian(machines, certificates, unanimo):
         code, output = machine.run(["systemctl", "disable", "--now", "unanimo"])
         assert code == 0, output
     check(unanimo, "cert", "node", "4", "--folder", certificates)
-    # Without variables, which are optional.
+    # The restore must also work without this optional file of variables.
     first.layers.path("/etc/default/unanimo").unlink()
     text = (DEPLOY / "debian/node.toml").read_text().replace("node = 1", "node = 4")
     first.layers.path("/etc/unanimo/node.toml").write_text("[[peers]]".join(text.split("[[peers]]")[:2]))
-    begin_debian(first, certificates / "node-4", "find /var/lib/unanimo -mindepth 1 -delete", restore_command())
+    start_successor(first, certificates / "node-4", "find /var/lib/unanimo -mindepth 1 -delete", restore_command())
 
 
 def recover_debian(machine, certificates, unanimo):
@@ -272,7 +272,7 @@ def recover_debian(machine, certificates, unanimo):
     lost = lost.replace('"/var/lib/unanimo"', '"/var/lib/unanimo-lost"')
     machine.layers.path("/root/lost.toml").write_text(lost)
     recover = restore_command().replace("restore demo.backup", "recover --from lost.toml --accept-loss")
-    begin_debian(machine, certificates / "node-5", "mv /var/lib/unanimo /var/lib/unanimo-lost", recover)
+    start_successor(machine, certificates / "node-5", "mv /var/lib/unanimo /var/lib/unanimo-lost", recover)
 
 
 def restore_command():
@@ -281,7 +281,7 @@ def restore_command():
     return command
 
 
-def begin_debian(machine, certificate, make_room, make_data):
+def start_successor(machine, certificate, make_room, make_data):
     """Replaces the data and the certificate of a machine, and starts its new node."""
     script = f"""set -e
         cd /etc/unanimo
@@ -310,7 +310,7 @@ def main():
             f"{__doc__}\nIt mounts over folders of this machine, so it has to be the first process of a namespace."
         )
     containers.prepare()
-    programs = own(WORK / "built/programs", 0, 0, 0o755)
+    programs = make_folder(WORK / "built/programs", 0, 0, 0o755)
     check("strip", "--strip-debug", "-o", programs / "unanimo", unanimo)
     # A placeholder for the package and the image, because these tests never run this program.
     os.link(programs / "unanimo", programs / "unanimo-messages")

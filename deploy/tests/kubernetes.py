@@ -3,7 +3,7 @@
 import re
 import shutil
 
-from containers import WORK, Container, Host, Layers, own
+from containers import WORK, Container, Host, Layers, make_folder
 
 
 class Pods:
@@ -28,7 +28,7 @@ class Pods:
         container.start(self.image.entrypoint + words)
         return container
 
-    def other(self, pod):
+    def standalone(self, pod):
         """The container of a standalone pod, without its main process."""
         name = pod["metadata"]["name"]
         return self._container(name, Host(name), pod["spec"])
@@ -73,20 +73,20 @@ class Pods:
         place = WORK / "volumes" / f"{pod}-{volume['name']}"
         match volume:
             case {"configMap": {"name": source}}:
-                own(place, 0, 0, 0o755)
+                make_folder(place, 0, 0, 0o755)
                 for key, text in self.configuration[source].items():
                     (place / key).write_text(text)
             case {"secret": {"secretName": source, "defaultMode": mode}}:
-                own(place, 0, group, 0o750)
+                make_folder(place, 0, group, 0o750)
                 for file in self.secrets[source].iterdir():
                     copy = shutil.copy(file, place)
                     shutil.chown(copy, 0, group)
                     (place / file.name).chmod(mode)
             case {"persistentVolumeClaim": {"claimName": claim}}:
                 name, _, owner = claim.partition("-")
-                place = own(WORK / "volumes" / f"{owner}-{name}", 0, group, 0o2775)
+                place = make_folder(WORK / "volumes" / f"{owner}-{name}", 0, group, 0o2775)
             case _:
-                own(place, 0, group, 0o2775)
+                make_folder(place, 0, group, 0o2775)
         return place
 
 

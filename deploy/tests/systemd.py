@@ -9,7 +9,7 @@ import subprocess
 import tempfile
 import time
 
-from containers import NSENTER, WORK, Layers, Node, own, sh
+from containers import NSENTER, WORK, Layers, Node, make_folder, sh
 
 CGROUPS = WORK / "cgroups"
 BOOT = """set -e
@@ -59,9 +59,9 @@ class Machine(Node):
         for folder in ("hugepages", "mqueue", "pts", "shm"):
             self.layers.path(f"/dev/{folder}").mkdir()
         self.layers.path("/dev/ptmx").symlink_to("pts/ptmx")
-        # The files of the logs, because journald does not run.
+        # Logs go to files, because journald does not run.
         self.layers.path("/dev/kmsg").touch()
-        drop_ins = own(self.layers.path(f"/etc/systemd/system/{unit}.d"), 0, 0, 0o755)
+        drop_ins = make_folder(self.layers.path(f"/etc/systemd/system/{unit}.d"), 0, 0, 0o755)
         (drop_ins / "log.conf").write_text("[Service]\nStandardError=append:/var/log/unit\n")
         if not CGROUPS.exists():
             CGROUPS.mkdir()

@@ -62,7 +62,7 @@ struct Summary {
     transactions: u64,
     faults: BTreeMap<String, u64>,
     counters: BTreeMap<String, u64>,
-    /// Counters that are zero despite enough seeds.
+    /// Counters and fault kinds that are zero after at least `MIN_SEEDS_FOR_COVERAGE` seeds.
     never_seen: Vec<String>,
     violations: Vec<FoundViolation>,
 }
@@ -117,8 +117,8 @@ pub(crate) fn run(arguments: &Seeds) -> Result<ExitCode, Box<dyn std::error::Err
     } else {
         println!("{summary}");
     }
-    let fine = summary.violations.is_empty() && summary.never_seen.is_empty();
-    Ok(if fine {
+    let passed = summary.violations.is_empty() && summary.never_seen.is_empty();
+    Ok(if passed {
         ExitCode::SUCCESS
     } else {
         ExitCode::FAILURE
@@ -154,8 +154,8 @@ pub(crate) fn run_seed(seed: u64, mutant: Option<&str>) -> io::Result<SeedResult
     let since = Instant::now();
     loop {
         process.poll(since)?;
-        if let Some(tried) = process.result.take() {
-            return Ok(tried);
+        if let Some(result) = process.result.take() {
+            return Ok(result);
         }
         std::thread::sleep(Duration::from_millis(2));
     }
@@ -214,8 +214,8 @@ impl Process {
         if self.result.is_some() {
             return Ok(());
         }
-        let hangs = since.elapsed() > TIMEOUT;
-        if hangs {
+        let timed_out = since.elapsed() > TIMEOUT;
+        if timed_out {
             self.child.kill()?;
         } else if self.child.try_wait()?.is_none() {
             return Ok(());
@@ -229,7 +229,7 @@ impl Process {
         let outcome = output.lines().last().map(serde_json::from_str::<Outcome>);
         self.result = Some(match outcome {
             Some(Ok(outcome)) => SeedResult::Ended(Box::new(outcome)),
-            Some(Err(_)) | None if hangs => SeedResult::Crashed(format!("timed out after {TIMEOUT:?}")),
+            Some(Err(_)) | None if timed_out => SeedResult::Crashed(format!("timed out after {TIMEOUT:?}")),
             Some(Err(_)) | None => {
                 let first: String = errors.chars().take(MAX_ERROR_OUTPUT).collect();
                 SeedResult::Crashed(format!("the process ended with {status}: {first}"))
@@ -252,11 +252,11 @@ impl Summary {
         self.seeds += 1;
         let seed = ended.seed;
         let mut hashes = Vec::new();
-        for (place, process) in ended.processes.into_iter().enumerate() {
+        for (index, process) in ended.processes.into_iter().enumerate() {
             match process.result {
                 Some(SeedResult::Ended(outcome)) => {
                     hashes.push(outcome.trace_hash.clone());
-                    if place == 0 {
+                    if index == 0 {
                         self.add_outcome(*outcome);
                     }
                 }

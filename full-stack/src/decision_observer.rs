@@ -113,7 +113,7 @@ impl DecisionObserver {
 
     /// Records a decision as if a node had applied it.
     #[cfg(test)]
-    pub(crate) fn suppose(&self, transaction: TransactionId, decision: Decision) {
+    pub(crate) fn insert_decision(&self, transaction: TransactionId, decision: Decision) {
         self.lock().insert(transaction, decision);
     }
 
@@ -234,7 +234,7 @@ mod tests {
     fn an_outcome_received_before_it_is_on_a_quorum_of_disks_is_a_violation() {
         let (mut decided, transaction) = decided();
         decided.logs = logs(&["c1", "c2", "c3"]).collect();
-        decided.suppose(transaction, Decision::Commit);
+        decided.insert_decision(transaction, Decision::Commit);
         write(&decided.logs[0], transaction, true);
         write(&decided.logs[1], transaction, false);
         decided.check_received("i1", transaction, true);
@@ -272,7 +272,7 @@ mod tests {
     #[test]
     fn an_outcome_that_contradicts_the_decision_is_a_violation() {
         let (decided, transaction) = decided();
-        decided.suppose(transaction, Decision::Commit);
+        decided.insert_decision(transaction, Decision::Commit);
         write(&decided.logs[0], transaction, true);
         decided.check_received("i1", transaction, true);
         assert_eq!(decided.notes.violations(), []);

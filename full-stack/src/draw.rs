@@ -11,10 +11,10 @@ impl SeededRng {
         let hash = purpose.bytes().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
             (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
         });
-        let mut draw = Self(seed ^ hash);
+        let mut rng = Self(seed ^ hash);
         // Separates the streams of consecutive seeds.
-        draw.0 = draw.number();
-        draw
+        rng.0 = rng.number();
+        rng
     }
 
     pub(crate) fn number(&mut self) -> u64 {
@@ -55,8 +55,8 @@ mod tests {
 
     #[test]
     fn a_range_includes_both_ends() {
-        let mut draw = SeededRng::new(1, "range");
-        let drawn: std::collections::BTreeSet<u64> = (0..100).map(|_| draw.between(3, 5)).collect();
+        let mut rng = SeededRng::new(1, "range");
+        let drawn: std::collections::BTreeSet<u64> = (0..100).map(|_| rng.between(3, 5)).collect();
         assert_eq!(drawn.into_iter().collect::<Vec<_>>(), [3, 4, 5]);
     }
 }

@@ -105,8 +105,10 @@ fn test_mutant(mutant: Mutant, seeds: u64) -> Result<Row, Box<dyn std::error::Er
         let killed_by = failure_of(run_seed(seed, Some(&row.mutant))?);
         if killed_by.is_some() {
             // A violation that also occurs without the mutant is a bug of the product or of the simulation.
-            if let Some(wrong) = failure_of(run_seed(seed, None)?) {
-                return Err(format!("seed {seed} also fails without mutant {}: {wrong}", row.mutant).into());
+            if let Some(failure) = failure_of(run_seed(seed, None)?) {
+                return Err(
+                    format!("seed {seed} also fails without mutant {}: {failure}", row.mutant).into(),
+                );
             }
             (row.seeds, row.killed_by) = (seed, killed_by);
             break;
@@ -115,8 +117,8 @@ fn test_mutant(mutant: Mutant, seeds: u64) -> Result<Row, Box<dyn std::error::Er
     Ok(row)
 }
 
-fn failure_of(tried: SeedResult) -> Option<String> {
-    match tried {
+fn failure_of(result: SeedResult) -> Option<String> {
+    match result {
         SeedResult::Crashed(_) => Some("the process crashed or timed out".to_owned()),
         SeedResult::Ended(outcome) => outcome.violations.first().map(|violation| violation.kind.clone()),
     }

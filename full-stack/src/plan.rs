@@ -143,43 +143,40 @@ impl Fault {
 
 impl Plan {
     pub(crate) fn of(seed: u64) -> Self {
-        let mut draw = SeededRng::new(seed, "plan");
+        let mut rng = SeededRng::new(seed, "plan");
         let milliseconds = Duration::from_millis;
-        let heartbeat_ms = *draw.pick(&[60, 100, 100]);
+        let heartbeat_ms = *rng.pick(&[60, 100, 100]);
         // Bounds the latency, because a heartbeat's round trip, including a sync, has to fit into three quarters of the heartbeat interval.
-        let slowest = draw.between(2, heartbeat_ms / 5);
+        let slowest = rng.between(2, heartbeat_ms / 5);
         let mut plan = Self {
             seed,
-            coordinators: *draw.pick(&[3, 3, 3, 5]),
-            participants: draw.between(2, 4),
-            initiators: draw.between(1, 4),
-            accounts: draw.between(1, 4),
-            balance: draw.between(20, 200) as i64,
-            think: milliseconds(*draw.pick(&[10, 40, 150])),
+            coordinators: *rng.pick(&[3, 3, 3, 5]),
+            participants: rng.between(2, 4),
+            initiators: rng.between(1, 4),
+            accounts: rng.between(1, 4),
+            balance: rng.between(20, 200) as i64,
+            think: milliseconds(*rng.pick(&[10, 40, 150])),
             latency: (milliseconds(1), milliseconds(slowest)),
-            disk_pause: (
-                milliseconds(draw.between(0, 12)),
-                milliseconds(draw.between(0, 12)),
-            ),
-            service_pause: milliseconds(draw.between(0, 5)),
+            disk_pause: (milliseconds(rng.between(0, 12)), milliseconds(rng.between(0, 12))),
+            service_pause: milliseconds(rng.between(0, 5)),
             heartbeat_ms,
-            snapshot_every_entries: *draw.pick(&[20, 60, 1000]),
-            keep_entries: *draw.pick(&[5, 30, 500]),
-            window: Duration::from_secs(*draw.pick(&[86_400, 86_400, SHORT_WINDOW_SECONDS])),
-            voting: milliseconds(draw.between(200, 3_000)),
-            fault_phase: milliseconds(draw.between(4_000, 10_000)),
+            snapshot_every_entries: *rng.pick(&[20, 60, 1000]),
+            keep_entries: *rng.pick(&[5, 30, 500]),
+            window: Duration::from_secs(*rng.pick(&[86_400, 86_400, SHORT_WINDOW_SECONDS])),
+            voting: milliseconds(rng.between(200, 3_000)),
+            fault_phase: milliseconds(rng.between(4_000, 10_000)),
             faults: Vec::new(),
             marker_sync_fails_on: None,
-            power_loss_at_end: draw.chance(50),
+            power_loss_at_end: rng.chance(50),
         };
         if plan.window.as_secs() == SHORT_WINDOW_SECONDS {
             // Long enough for transactions to expire during the faults.
             plan.fault_phase += plan.window;
         }
         plan.faults = plan.draw_faults();
-        let mut draw = SeededRng::new(seed, "unmarked");
-        if draw.chance(12) {
-            plan.marker_sync_fails_on = Some(draw.pick(&plan.coordinator_hosts()).clone());
+        let mut rng = SeededRng::new(seed, "unmarked");
+        if rng.chance(12) {
+            plan.marker_sync_fails_on = Some(rng.pick(&plan.coordinator_hosts()).clone());
         }
         plan
     }
@@ -212,49 +209,49 @@ impl Plan {
     }
 
     fn draw_faults(&self) -> Vec<ScheduledFault> {
-        let mut draw = SeededRng::new(self.seed, "faults");
+        let mut rng = SeededRng::new(self.seed, "faults");
         // Each run omits some kinds of faults, so that the others also occur without them.
-        let kinds: Vec<&str> = Fault::KINDS.into_iter().filter(|_| draw.chance(60)).collect();
+        let kinds: Vec<&str> = Fault::KINDS.into_iter().filter(|_| rng.chance(60)).collect();
         let mut faults = Vec::new();
         if kinds.is_empty() {
             return faults;
         }
         // The cluster forms and the participants register in about the first second.
         let first = 1_500;
-        let most = draw.between(2, 12);
+        let most = rng.between(2, 12);
         for _ in 0..most {
-            let at = draw.between(first, self.fault_phase.as_millis() as u64 - 500);
-            let kind = *draw.pick(&kinds);
+            let at = rng.between(first, self.fault_phase.as_millis() as u64 - 500);
+            let kind = *rng.pick(&kinds);
             faults.push(ScheduledFault {
                 at: Duration::from_millis(at),
                 // Half of the faults are shorter than an election.
-                lasting: Duration::from_millis(if draw.chance(50) {
-                    draw.between(5, 300)
+                lasting: Duration::from_millis(if rng.chance(50) {
+                    rng.between(5, 300)
                 } else {
-                    draw.between(300, 2_500)
+                    rng.between(300, 2_500)
                 }),
-                fault: self.draw_fault(kind, &mut draw),
+                fault: self.draw_fault(kind, &mut rng),
             });
         }
         faults.sort_by_key(|planned| planned.at);
         faults
     }
 
-    fn draw_fault(&self, kind: &str, draw: &mut SeededRng) -> Fault {
+    fn draw_fault(&self, kind: &str, rng: &mut SeededRng) -> Fault {
         let (coordinators, participants) = (self.coordinator_hosts(), self.participant_hosts());
         let machines = [coordinators.as_slice(), participants.as_slice()].concat();
         let leader = LEADER.to_owned();
-        let host = if draw.chance(35) {
+        let host = if rng.chance(35) {
             leader
         } else {
-            draw.pick(&machines).clone()
+            rng.pick(&machines).clone()
         };
         // A faulty link has a coordinator at one end, and any other host at the other end.
         let mut others = [machines.as_slice(), self.initiator_hosts().as_slice()].concat();
-        let one = draw.pick(&coordinators).clone();
+        let one = rng.pick(&coordinators).clone();
         others.retain(|other| *other != one);
-        let other = draw.pick(&others).clone();
-        let (from, to) = if draw.chance(50) {
+        let other = rng.pick(&others).clone();
+        let (from, to) = if rng.chance(50) {
             (one, other)
         } else {
             (other, one)
@@ -265,11 +262,11 @@ impl Plan {
             "power_loss_everywhere" => Fault::PowerLossEverywhere,
             "power_cut" => Fault::PowerCut {
                 host,
-                operations: draw.between(1, 40),
+                operations: rng.between(1, 40),
             },
             "failed_sync" => {
                 let of_a_participant = host.starts_with('p');
-                let part = match draw.between(0, 9) {
+                let part = match rng.between(0, 9) {
                     0..=2 => Part::Table,
                     3..=5 if !of_a_participant => Part::Snapshots,
                     _ => Part::Journal,
@@ -279,8 +276,8 @@ impl Plan {
                 Fault::FailedSync {
                     host,
                     part,
-                    syncs: draw.between(1, most),
-                    data_is_gone: draw.chance(50),
+                    syncs: rng.between(1, most),
+                    data_is_gone: rng.chance(50),
                 }
             }
             "isolated" => Fault::Isolated(host),
@@ -288,14 +285,14 @@ impl Plan {
             "one_way" => Fault::OneWay(from, to),
             "held" => Fault::Held(from, to),
             "slow_network" => Fault::SlowNetwork {
-                most_ms: draw.between(50, 400),
+                most_ms: rng.between(50, 400),
             },
             "clock_jump" => {
                 // A clock that is ahead by more than the retention window would move the watermark past all new ids.
                 let short = self.window.as_secs() == SHORT_WINDOW_SECONDS;
                 let farthest = if short { 2_000 } else { 300_000 };
-                let far = draw.between(100, farthest) as i64;
-                let by_ms = if draw.chance(50) { far } else { -far };
+                let far = rng.between(100, farthest) as i64;
+                let by_ms = if rng.chance(50) { far } else { -far };
                 Fault::ClockJump { host, by_ms }
             }
             other => unreachable!("unknown fault kind {other}"),

@@ -304,7 +304,7 @@ impl Run {
         let leader = format!("c{}", self.leader.load(Ordering::Relaxed));
         let fault = fault.with_leader(&leader);
         let ends = self.sim.elapsed() + lasting;
-        let gone = |host: &String| self.restart_at.contains_key(host);
+        let is_down = |host: &String| self.restart_at.contains_key(host);
         let host = match &fault {
             Fault::Kill(host)
             | Fault::PowerLoss(host)
@@ -312,7 +312,7 @@ impl Run {
             | Fault::FailedSync { host, .. } => Some(host.clone()),
             _ => None,
         };
-        if host.as_ref().is_some_and(gone) {
+        if host.as_ref().is_some_and(is_down) {
             self.notes
                 .trace("", format!("{fault:?} skipped: the host is down"));
             return;
@@ -391,8 +391,8 @@ impl Run {
         let now = self.sim.elapsed();
         let names: Vec<String> = self.machines.keys().cloned().collect();
         for name in names {
-            if let Some(back) = self.restart_at.get(&name) {
-                if *back <= now {
+            if let Some(restart_time) = self.restart_at.get(&name) {
+                if *restart_time <= now {
                     self.start(&name);
                 }
                 continue;

@@ -68,9 +68,9 @@ impl RunChecker<'_> {
                 unsettled.add(format!("{} is not registered", machine.name));
             }
             if statistics.in_flight > 0 {
-                let (flying, doubts) = (statistics.in_flight, statistics.in_doubt);
+                let (in_flight, in_doubt) = (statistics.in_flight, statistics.in_doubt);
                 unsettled.add(format!(
-                    "{} has {flying} branches open, {doubts} of them in doubt",
+                    "{} has {in_flight} branches open, {in_doubt} of them in doubt",
                     machine.name
                 ));
             }
@@ -193,8 +193,8 @@ impl RunChecker<'_> {
                 .keys()
                 .map(|account| (*account, self.plan.balance))
                 .collect();
-            for (transaction, places) in effects {
-                if !places.contains(&*machine.name) {
+            for (transaction, participants) in effects {
+                if !participants.contains(&*machine.name) {
                     continue;
                 }
                 let branches = asked.get(transaction).map(|asked| &asked.branches);
@@ -210,11 +210,11 @@ impl RunChecker<'_> {
             }
             total += balances.values().sum::<i64>();
         }
-        let put_in = self.plan.balance * (self.plan.accounts * self.plan.participants) as i64;
-        if total != put_in {
+        let opening_total = self.plan.balance * (self.plan.accounts * self.plan.participants) as i64;
+        if total != opening_total {
             self.notes.violate(
                 "money_not_conserved",
-                format!("total balance is {total} instead of {put_in}"),
+                format!("total balance is {total} instead of {opening_total}"),
             );
         }
     }
@@ -354,8 +354,8 @@ impl RunChecker<'_> {
                 if transaction == Vault::opening() {
                     continue;
                 }
-                let places = effects.entry(transaction).or_default();
-                places.insert(machine.name.to_string());
+                let participants = effects.entry(transaction).or_default();
+                participants.insert(machine.name.to_string());
             }
         }
         Ok(effects)
@@ -438,7 +438,7 @@ mod tests {
         }
 
         fn decide(&mut self, decision: Decision) -> &mut Self {
-            self.decided.suppose(self.transaction, decision);
+            self.decided.insert_decision(self.transaction, decision);
             self
         }
 

@@ -177,11 +177,11 @@ impl<D: Database> RequestHandler<D> {
 
     /// Claims the key, or waits for the response of another process.
     async fn claim(&self, identity: &Identity, deadline: Instant) -> Result<Claim<D::Connection>, Refusal> {
-        let connected_by = deadline.max(Instant::now() + CONNECTION_WAIT);
+        let connection_deadline = deadline.max(Instant::now() + CONNECTION_WAIT);
         let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
         loop {
-            let claim = self.store.claim(identity, connected_by).await;
-            let claim = claim.map_err(unavailable)?;
+            let claim = self.store.claim(identity, connection_deadline).await;
+            let claim = claim.map_err(log_and_refuse)?;
             let pause = backoff.next_pause();
             if !matches!(claim, Claim::Held) || Instant::now() + pause > deadline {
                 return Ok(claim);
@@ -263,9 +263,9 @@ impl<D: Database> RequestHandler<D> {
             Ok(Claim::Answered(other)) => Ok(Some(other)),
             Ok(Claim::Granted(lease)) => {
                 roll_back(lease).await;
-                Err(unavailable(error))
+                Err(log_and_refuse(error))
             }
-            Ok(Claim::Held) | Err(_) => Err(unavailable(error)),
+            Ok(Claim::Held) | Err(_) => Err(log_and_refuse(error)),
         }
     }
 
@@ -275,7 +275,7 @@ impl<D: Database> RequestHandler<D> {
         self.claim(identity, self.deadline()).await
     }
 
-    /// The deadline of a request that waits for its duplicate.
+    /// The deadline for waiting while another request holds the same key.
     fn deadline(&self) -> Instant {
         Instant::now() + self.options.wait.min(MAX_WAIT)
     }
@@ -300,7 +300,7 @@ impl<D: Database> RequestHandler<D> {
     }
 }
 
-fn unavailable(error: BoxError) -> Refusal {
+fn log_and_refuse(error: BoxError) -> Refusal {
     match error.downcast_ref() {
         Some(ClaimError::EndedByHandler) => {
             tracing::error!(

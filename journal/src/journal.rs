@@ -107,12 +107,12 @@ impl Journal {
         ),
         AppendError,
     > {
-        let (answer, answered) = oneshot::channel();
+        let (sender, receiver) = oneshot::channel();
         // The send fails only if the future was dropped, which is harmless.
-        let sequence = self.append(payload, move |result| drop(answer.send(result)))?;
+        let sequence = self.append(payload, move |result| drop(sender.send(result)))?;
         let shared = Arc::clone(&self.shared);
         // A closed channel means that the callback was never called, which happens only if the writer has panicked.
-        let durable = answered.map(move |result| result.unwrap_or_else(|_| Err(shared.writer_lost())));
+        let durable = receiver.map(move |result| result.unwrap_or_else(|_| Err(shared.writer_lost())));
         Ok((sequence, durable))
     }
 
@@ -306,11 +306,11 @@ fn locate(journal: &'static str, state: &State, sequence: Sequence) -> Result<Re
             state.pending[sequence.distance_from(pending_first)].clone(),
         ));
     }
-    let behind = state.index.partition_point(|segment| segment.first <= sequence);
+    let candidates = state.index.partition_point(|segment| segment.first <= sequence);
     // Skips empty segments: the record is in the last segment before them.
     let segment = state
         .index
-        .range(..behind)
+        .range(..candidates)
         .rev()
         .find(|segment| sequence < segment.end());
     let Some(segment) = segment else {

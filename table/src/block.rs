@@ -102,12 +102,12 @@ fn merge<'a>(entries: &[(&'a [u8], &'a [u8])], changes: &[ChangeRef<'a>]) -> Vec
 fn pack(entries: &[(&[u8], &[u8])], blocks: &mut Batch) {
     let bytes = |(key, value): &(&[u8], &[u8])| key.len() + value.len();
     let total: usize = entries.iter().map(bytes).sum();
-    let enough = total.div_ceil(total.div_ceil(BLOCK_BYTES).max(1));
+    let target_bytes = total.div_ceil(total.div_ceil(BLOCK_BYTES).max(1));
     let mut rest = entries;
     while !rest.is_empty() {
         let (mut count, mut gathered) = (1, bytes(&rest[0]));
         while let Some(next) = rest.get(count)
-            && gathered < enough
+            && gathered < target_bytes
             && gathered + bytes(next) <= BLOCK_BYTES
         {
             gathered += bytes(next);

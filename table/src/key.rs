@@ -101,9 +101,9 @@ mod tests {
         let mut keys = Vec::new();
         for length in 0..=INLINE + 2 {
             keys.push(vec![0; length]);
-            for (place, byte) in (0..length).flat_map(|place| [(place, 1), (place, 0xff)]) {
+            for (index, byte) in (0..length).flat_map(|index| [(index, 1), (index, 0xff)]) {
                 let mut key = vec![0; length];
-                key[place] = byte;
+                key[index] = byte;
                 keys.push(key);
             }
         }

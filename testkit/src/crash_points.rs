@@ -91,7 +91,7 @@ impl CrashTrigger {
     }
 
     /// Removes and returns the gate, if it is set at `point`.
-    fn gate(&self, point: Point) -> Option<Arc<Gate>> {
+    fn take_gate(&self, point: Point) -> Option<Arc<Gate>> {
         let mut gate = self.gate.lock().unwrap_or_else(PoisonError::into_inner);
         gate.take_if(|gate| gate.point == point)
     }
@@ -127,7 +127,7 @@ impl<M> WatchedManager<M> {
             // Never returns: the power is cut.
             pending::<()>().await;
         }
-        if let Some(gate) = self.crash_trigger.gate(point) {
+        if let Some(gate) = self.crash_trigger.take_gate(point) {
             gate.reached.notify_one();
             gate.opened.notified().await;
         }

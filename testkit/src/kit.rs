@@ -18,17 +18,17 @@ type PowerCut<S> = fn(&mut Run<S>, u64);
 /// If the service cannot commit its `operation` even without a fault, because the rules compare their results with the effects of that
 /// commit.
 pub fn test<S: Service>(fresh: impl Fn() -> S) -> Matrix {
-    let expected = match expected(&fresh) {
+    let expected = match measure_effects(&fresh) {
         Ok(expected) => expected,
         Err(why) => panic!("the operation cannot be committed even without a fault: {why}"),
     };
     let row = |rule: Rule| {
-        let undisturbed = BaselineRun::new(&fresh, rule, &expected);
+        let baseline = BaselineRun::new(&fresh, rule, &expected);
         Row {
             rule: rule.name(),
             cells: Schedule::ALL
                 .into_iter()
-                .map(|schedule| evaluate_cell(&fresh, rule, schedule, &expected, &undisturbed))
+                .map(|schedule| evaluate_cell(&fresh, rule, schedule, &expected, &baseline))
                 .collect(),
         }
     };
@@ -38,7 +38,7 @@ pub fn test<S: Service>(fresh: impl Fn() -> S) -> Matrix {
     }
 }
 
-fn expected<S: Service>(fresh: &impl Fn() -> S) -> Result<ExpectedEffects, String> {
+fn measure_effects<S: Service>(fresh: &impl Fn() -> S) -> Result<ExpectedEffects, String> {
     let mut run = Run::new(fresh(), Schedule::Baseline, 0);
     let before = run.effects()?;
     let operation = run.operations.operation.clone();
@@ -66,14 +66,14 @@ impl BaselineRun {
             let writes = run.writes();
             Self { cell, writes }
         };
-        let mut undisturbed = trial();
+        let mut baseline = trial();
         for _ in 1..rule.trials() {
-            if !matches!(undisturbed.cell, Cell::Failed(_)) {
+            if !matches!(baseline.cell, Cell::Failed(_)) {
                 break;
             }
-            undisturbed = trial();
+            baseline = trial();
         }
-        undisturbed
+        baseline
     }
 }
 
@@ -82,29 +82,29 @@ fn evaluate_cell<S: Service>(
     rule: Rule,
     schedule: Schedule,
     expected: &ExpectedEffects,
-    undisturbed: &BaselineRun,
+    baseline: &BaselineRun,
 ) -> Cell {
     if !rule.is_relevant(schedule) {
         return Cell::NotApplicable;
     }
-    let cut_at_each = |writes: u64, cuts: &[PowerCut<S>]| match &undisturbed.cell {
-        Cell::Passed if writes > 0 => at_every_write(fresh, rule, schedule, expected, writes, cuts),
+    let cut_at_each = |writes: u64, cuts: &[PowerCut<S>]| match &baseline.cell {
+        Cell::Passed if writes > 0 => test_at_every_write(fresh, rule, schedule, expected, writes, cuts),
         Cell::Passed | Cell::NotApplicable => Cell::NotApplicable,
         // The baseline column already reports what happens without a crash.
         Cell::Failed(_) | Cell::NotReached => Cell::NotReached,
     };
     match schedule {
-        Schedule::Baseline => undisturbed.cell.clone(),
+        Schedule::Baseline => baseline.cell.clone(),
         Schedule::JournalWrites => {
             let cuts: [PowerCut<S>; 1] = [Run::power_off_at_journal_write];
-            cut_at_each(undisturbed.writes.0, &cuts)
+            cut_at_each(baseline.writes.0, &cuts)
         }
         Schedule::TableWrites => {
             let cuts: [PowerCut<S>; 2] = [
                 Run::power_off_at_table_write,
                 Run::power_off_at_table_write_keeping_all,
             ];
-            cut_at_each(undisturbed.writes.1, &cuts)
+            cut_at_each(baseline.writes.1, &cuts)
         }
         Schedule::Duplicates | Schedule::LateDuplicates | Schedule::AfterAnswers | Schedule::At(_) => {
             test_rule(&mut Run::new(fresh(), schedule, 0), rule, expected)
@@ -123,8 +123,8 @@ fn test_rule<S: Service>(run: &mut Run<S>, rule: Rule, expected: &ExpectedEffect
     }
 }
 
-/// Repeats the undisturbed run once for each of its writes and each way of cutting the power there.
-fn at_every_write<S: Service>(
+/// Repeats the baseline run once for each of its writes and each way of cutting the power there.
+fn test_at_every_write<S: Service>(
     fresh: &impl Fn() -> S,
     rule: Rule,
     schedule: Schedule,

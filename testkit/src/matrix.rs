@@ -106,16 +106,16 @@ impl fmt::Display for Matrix {
             writeln!(f)?;
         }
         writeln!(f)?;
-        for (place, schedule) in self.schedules.iter().enumerate() {
-            writeln!(f, "{:>2} {schedule}", place + 1)?;
+        for (index, schedule) in self.schedules.iter().enumerate() {
+            writeln!(f, "{:>2} {schedule}", index + 1)?;
         }
         for rule in self.not_judged() {
             writeln!(f, "\nnot judged: {rule}")?;
         }
         for row in &self.rows {
-            for (place, cell) in row.cells.iter().enumerate() {
+            for (index, cell) in row.cells.iter().enumerate() {
                 if let Cell::Failed(why) = cell {
-                    writeln!(f, "\n{}, {}: {why}", row.rule, self.schedules[place])?;
+                    writeln!(f, "\n{}, {}: {why}", row.rule, self.schedules[index])?;
                 }
             }
         }

@@ -127,7 +127,7 @@ fn yes_can_be_committed<S: Service>(run: &mut Run<S>, expected: &ExpectedEffects
     run.commit(1)?;
     // Checks only whether the commit has an effect. Other rules cover duplicates and durability.
     if run.effects()? == expected.before && run.has_committed() {
-        effects_are(run, &expected.after, "the commit of a Yes")?;
+        check_effects(run, &expected.after, "the commit of a Yes")?;
     }
     Ok(())
 }
@@ -136,7 +136,7 @@ fn abort_leaves_nothing<S: Service>(run: &mut Run<S>, expected: &ExpectedEffects
     let (operation, rival) = (run.operations.operation.clone(), run.operations.rival.clone());
     run.yes(1, &operation, "with fresh data")?;
     run.abort(1)?;
-    effects_are(run, &expected.before, "an abort")?;
+    check_effects(run, &expected.before, "an abort")?;
     run.yes(2, &rival, "after the abort the rival is free")?;
     run.abort(2)
 }
@@ -149,7 +149,7 @@ fn abort_during_call<S: Service>(
     let (operation, rival) = (run.operations.operation.clone(), run.operations.rival.clone());
     run.abort_during_call(1, &operation, Point::Before(call))?;
     run.abort_during_call(2, &operation, Point::After(call))?;
-    effects_are(run, &expected.before, "an abort during the call")?;
+    check_effects(run, &expected.before, "an abort during the call")?;
     run.yes(3, &rival, "after the abort the rival is free")?;
     run.abort(3)
 }
@@ -165,7 +165,7 @@ fn late_prepare_refused<S: Service>(run: &mut Run<S>, expected: &ExpectedEffects
     } else {
         run.abort(1)?;
     }
-    effects_are(run, &expected.before, "an abort that overtook its Prepare")?;
+    check_effects(run, &expected.before, "an abort that overtook its Prepare")?;
     run.yes(2, &rival, "nothing is held")?;
     run.abort(2)
 }
@@ -192,17 +192,17 @@ fn commit_durable<S: Service>(run: &mut Run<S>, expected: &ExpectedEffects) -> R
     let acknowledged = run.effects()?;
     // Detects a commit that the service has lost in a crash after the participant recorded it; the participant does not repeat it.
     if acknowledged == expected.before && !run.has_committed() {
-        effects_are(run, &expected.after, "a crash that followed the commit")?;
+        check_effects(run, &expected.after, "a crash that followed the commit")?;
     }
     // Other rules check that a commit takes effect exactly once.
     run.crash();
-    effects_are(run, &acknowledged, "a crash after the acknowledgement")
+    check_effects(run, &acknowledged, "a crash after the acknowledgement")
 }
 
 fn isolation<S: Service>(run: &mut Run<S>, expected: &ExpectedEffects) -> Result<(), String> {
     let (operation, rival) = (run.operations.operation.clone(), run.operations.rival.clone());
     run.yes(1, &operation, "with fresh data")?;
-    effects_are(run, &expected.before, "nothing but a Prepare")?;
+    check_effects(run, &expected.before, "nothing but a Prepare")?;
     run.no(2, &rival, "its rival is promised, while the operation is held")?;
     run.abort(1)
 }
@@ -211,7 +211,7 @@ fn commit_under_contention<S: Service>(run: &mut Run<S>, expected: &ExpectedEffe
     let (operation, rival) = (run.operations.operation.clone(), run.operations.rival.clone());
     run.yes(1, &operation, "with fresh data")?;
     run.commit_beside(1, &rival)?;
-    effects_are(run, &expected.after, "a commit, and aborts of all others")
+    check_effects(run, &expected.after, "a commit, and aborts of all others")
 }
 
 fn abort_of_unknown<S: Service>(run: &mut Run<S>, expected: &ExpectedEffects) -> Result<(), String> {
@@ -219,7 +219,7 @@ fn abort_of_unknown<S: Service>(run: &mut Run<S>, expected: &ExpectedEffects) ->
     run.yes(1, &operation, "with fresh data")?;
     run.abort(8)?;
     run.abort_unknown(9)?;
-    effects_are(run, &expected.before, "aborts of unknown transactions")?;
+    check_effects(run, &expected.before, "aborts of unknown transactions")?;
     run.no(
         2,
         &rival,
@@ -232,7 +232,7 @@ fn no_leaves_nothing<S: Service>(run: &mut Run<S>, expected: &ExpectedEffects) -
     let operation = run.operations.operation.clone();
     let refused = run.operations.refused.clone().unwrap_or_default();
     run.no(1, &refused, "an operation that is always refused")?;
-    effects_are(run, &expected.before, "a No")?;
+    check_effects(run, &expected.before, "a No")?;
     run.yes(2, &operation, "after a No")?;
     run.abort(2)
 }
@@ -244,12 +244,12 @@ fn read_leaves_nothing<S: Service>(run: &mut Run<S>, expected: &ExpectedEffects)
     if vote != unanimo_core::Vote::ReadOnly {
         return Err(format!("a read-only operation voted {vote}"));
     }
-    effects_are(run, &expected.before, "reading")?;
+    check_effects(run, &expected.before, "reading")?;
     run.yes(2, &operation, "after reading")?;
     run.abort(2)
 }
 
-fn effects_are<S: Service>(run: &mut Run<S>, expected: &str, after: &str) -> Result<(), String> {
+fn check_effects<S: Service>(run: &mut Run<S>, expected: &str, after: &str) -> Result<(), String> {
     let effects = run.effects()?;
     if effects == expected {
         Ok(())

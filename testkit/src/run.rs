@@ -35,7 +35,7 @@ pub(crate) struct Run<S: Service> {
     /// Whether the power will be cut at a call.
     trigger_armed: bool,
     /// Whether the situation that the rule tests did not occur.
-    missed: bool,
+    is_situation_unreached: bool,
     sent: Vec<(Message, Answer)>,
     /// Prepared transactions that were aborted.
     released: BTreeSet<u8>,
@@ -63,7 +63,7 @@ impl<S: Service> Run<S> {
             interventions: 0,
             journal_cut: None,
             trigger_armed: false,
-            missed: false,
+            is_situation_unreached: false,
             sent: Vec::new(),
             released: BTreeSet::new(),
             seed,
@@ -108,11 +108,11 @@ impl<S: Service> Run<S> {
 
     /// Whether the situation under test occurred and the schedule, unless it is the baseline, has injected at least one fault.
     pub(crate) fn was_reached(&self) -> bool {
-        !self.missed && (self.schedule == Schedule::Baseline || self.interventions > 0)
+        !self.is_situation_unreached && (self.schedule == Schedule::Baseline || self.interventions > 0)
     }
 
     /// Whether the schedule has cut the power. Clears the cut, so that it counts once.
-    fn schedule_cuts(&mut self) -> bool {
+    fn take_power_cut(&mut self) -> bool {
         let writes = self.world.disk.operations();
         let at_a_call = self.trigger_armed && !self.world.crash_trigger.is_armed();
         let at_a_write = self.journal_cut.is_some_and(|write| writes >= write) || self.world.storage.is_off();
@@ -136,7 +136,7 @@ impl<S: Service> Run<S> {
 
     /// Cuts the power; the next message restarts the service.
     pub(crate) fn crash(&mut self) {
-        if self.schedule_cuts() {
+        if self.take_power_cut() {
             self.interventions += 1;
         }
         // Dropping the runtime cancels all tasks.
@@ -283,7 +283,7 @@ impl<S: Service> Run<S> {
         self.world.crash_trigger.hold(None);
         match ended {
             CallResult::Answered(OvertakenPrepare { vote, was_in_flight }) => {
-                self.missed |= !was_in_flight;
+                self.is_situation_unreached |= !was_in_flight;
                 let aborted = matches!(vote, Vote::No { .. });
                 self.sent.push((prepare, Answer::Voted(vote.clone())));
                 if was_in_flight && !aborted {

@@ -144,7 +144,7 @@ impl<M: ResourceManager> RunningService<M> {
     pub(crate) fn send(&mut self, message: &Message) -> CallResult<Answer> {
         let client = ParticipantClient::new(self.participant.service());
         let (crashed, participant) = (&mut self.crashed, &self.participant);
-        let answered = until_crashed(crashed, participant, answer(client, message));
+        let answered = until_crashed(crashed, participant, call_participant(client, message));
         self.runtime.block_on(answered)
     }
 
@@ -158,7 +158,10 @@ impl<M: ResourceManager> RunningService<M> {
         gate: &Gate,
     ) -> CallResult<OvertakenPrepare> {
         let client = || ParticipantClient::new(self.participant.service());
-        let (preparing, aborting) = (answer(client(), prepare), answer(client(), abort));
+        let (preparing, aborting) = (
+            call_participant(client(), prepare),
+            call_participant(client(), abort),
+        );
         let answered = Notify::new();
         let preparing = async {
             let voted = preparing.await;
@@ -203,8 +206,8 @@ impl<M: ResourceManager> RunningService<M> {
                 let client = client();
                 running.spawn(async move {
                     // Aborts after any vote, so that no hold remains.
-                    let _ = answer(client.clone(), &prepare).await;
-                    answer(client, &abort).await
+                    let _ = call_participant(client.clone(), &prepare).await;
+                    call_participant(client, &abort).await
                 });
             }
             // The wait needs a timeout, because calls that the participant refuses never reach the resource manager.
@@ -213,7 +216,7 @@ impl<M: ResourceManager> RunningService<M> {
                 prepares.wait_for(|prepares| *prepares >= expected),
             )
             .await;
-            let mut committing = pin!(answer(client(), commit));
+            let mut committing = pin!(call_participant(client(), commit));
             let in_time = match timeout(CONTENDED_COMMIT_TIMEOUT, &mut committing).await {
                 Ok(answered) => answered.map(|_| true)?,
                 Err(_) => {
@@ -303,7 +306,7 @@ fn parts<S>(world: &World<S>) -> Parts {
 
 type Client = ParticipantClient<ParticipantServer<Endpoint>>;
 
-async fn answer(mut client: Client, message: &Message) -> Result<Answer, Status> {
+async fn call_participant(mut client: Client, message: &Message) -> Result<Answer, Status> {
     match message {
         Message::Prepare(number, operation) => {
             let cluster: ClusterId = CLUSTER.parse().map_err(malformed)?;

@@ -41,11 +41,11 @@ pub(crate) struct Arguments {
 impl Arguments {
     /// Parses the command line. Exits with a message if it is wrong.
     pub(crate) fn read() -> Self {
-        let parsed = Self::try_parse().and_then(Self::checked);
+        let parsed = Self::try_parse().and_then(Self::validate);
         parsed.unwrap_or_else(|error| error.exit())
     }
 
-    fn checked(self) -> Result<Self, clap::Error> {
+    fn validate(self) -> Result<Self, clap::Error> {
         let has_database = !self.run.on_postgres().is_empty() || !self.run.on_mariadb().is_empty();
         if self.run.kill_database_every.is_some() && !has_database {
             let problem = "--kill-database-every needs a database: use it with --bank-north or --bank-south, and postgres or mariadb";
@@ -66,7 +66,7 @@ pub(crate) struct RunArguments {
     #[arg(long, value_name = "FILE", conflicts_with = "transfers")]
     pub(crate) input: Option<PathBuf>,
     /// Generate this many transfers instead of reading them.
-    #[arg(long, value_name = "N", allow_negative_numbers = true, value_parser = at_least_one(MAX_ROWS))]
+    #[arg(long, value_name = "N", allow_negative_numbers = true, value_parser = from_one_to(MAX_ROWS))]
     pub(crate) transfers: Option<usize>,
     /// Seed of the generated transfers.
     #[arg(long, default_value_t = 1, conflicts_with = "input", value_name = "SEED")]
@@ -77,11 +77,11 @@ pub(crate) struct RunArguments {
         value_name = "N",
         allow_negative_numbers = true,
         conflicts_with_all = ["input", "transfers"],
-        value_parser = at_least_one(MAX_SECONDS)
+        value_parser = from_one_to(MAX_SECONDS)
     )]
     pub(crate) seconds: Option<usize>,
     /// Transfers in flight.
-    #[arg(long, default_value_t = 64, value_name = "N", value_parser = at_least_one(2000))]
+    #[arg(long, default_value_t = 64, value_name = "N", value_parser = from_one_to(2000))]
     pub(crate) in_flight: usize,
     /// Where bank-north keeps its accounts. With postgres and mariadb the program starts a private server.
     #[arg(long, value_name = "STORAGE", default_value = "embedded")]
@@ -180,7 +180,7 @@ pub(crate) enum Command {
     /// Write transfers as a CSV file to standard output. The sample is `generate --transfers 12000 --seed 1`.
     #[command(hide = true)]
     Generate {
-        #[arg(long, value_parser = at_least_one(MAX_ROWS))]
+        #[arg(long, value_parser = from_one_to(MAX_ROWS))]
         transfers: usize,
         #[arg(long, default_value_t = 1)]
         seed: u64,
@@ -270,11 +270,11 @@ fn cluster_id(name: &str) -> Result<ClusterId, IdError> {
     name.parse()
 }
 
-/// Parses a number from 1 to `most`.
-fn at_least_one(most: usize) -> impl Fn(&str) -> Result<usize, String> + Clone + Send + Sync + 'static {
+/// Parses a number from 1 to `max`.
+fn from_one_to(max: usize) -> impl Fn(&str) -> Result<usize, String> + Clone + Send + Sync + 'static {
     move |text| match text.parse() {
-        Ok(number) if (1..=most).contains(&number) => Ok(number),
-        Ok(_) | Err(_) => Err(format!("use a number from 1 to {most}")),
+        Ok(number) if (1..=max).contains(&number) => Ok(number),
+        Ok(_) | Err(_) => Err(format!("use a number from 1 to {max}")),
     }
 }
 
@@ -284,7 +284,7 @@ mod tests {
 
     fn refused(arguments: &[&str]) -> String {
         let all = ["bank-transfer"].iter().chain(arguments);
-        let parsed = Arguments::try_parse_from(all).and_then(Arguments::checked);
+        let parsed = Arguments::try_parse_from(all).and_then(Arguments::validate);
         parsed.unwrap_err().to_string()
     }
 

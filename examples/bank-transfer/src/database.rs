@@ -191,17 +191,21 @@ impl Database {
     pub(crate) async fn read(&self) -> Result<Tables, DatabaseError> {
         let mut tables = Tables::default();
         for row in &self.query("select account, balance_cents from accounts").await? {
-            tables.accounts.insert(self.parsed(row, 0)?, self.cents(row, 1)?);
+            tables
+                .accounts
+                .insert(self.parse_column(row, 0)?, self.cents(row, 1)?);
         }
         let ledger = "select transaction, debited, credited, amount_cents from ledger";
         for row in &self.query(ledger).await? {
-            let transaction = self.parsed(row, 0)?;
+            let transaction = self.parse_column(row, 0)?;
             if tables.ledger.insert(transaction, self.operation(row)?).is_some() {
                 tables.repeated.insert(transaction);
             }
         }
         for row in &self.query("select transaction, total_cents from audits").await? {
-            tables.sums.insert(self.parsed(row, 0)?, self.number(row, 1)?);
+            tables
+                .sums
+                .insert(self.parse_column(row, 0)?, self.number(row, 1)?);
         }
         Ok(tables)
     }
@@ -242,7 +246,7 @@ impl Database {
 
     fn operation(&self, row: &Row) -> Result<Operation, DatabaseError> {
         let account = |column: usize| match row.get(column) {
-            Some(Some(_)) => self.parsed(row, column).map(Some),
+            Some(Some(_)) => self.parse_column(row, column).map(Some),
             _ => Ok(None),
         };
         let amount = self.cents(row, 3)?;
@@ -254,7 +258,7 @@ impl Database {
         }
     }
 
-    fn parsed<T: FromStr<Err: ToString>>(&self, row: &Row, column: usize) -> Result<T, DatabaseError> {
+    fn parse_column<T: FromStr<Err: ToString>>(&self, row: &Row, column: usize) -> Result<T, DatabaseError> {
         let text = row.get(column).and_then(Option::as_deref).unwrap_or_default();
         text.parse()
             .map_err(|error: T::Err| self.damaged(format!("{text:?} {}", error.to_string())))
@@ -266,7 +270,7 @@ impl Database {
     }
 
     fn number(&self, row: &Row, column: usize) -> Result<u64, DatabaseError> {
-        self.parsed(row, column)
+        self.parse_column(row, column)
     }
 
     fn damaged(&self, what: impl Into<String>) -> DatabaseError {

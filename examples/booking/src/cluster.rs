@@ -29,8 +29,8 @@ impl Addresses {
             .iter()
             .map(|service_kind| NODES + *service_kind as u16);
         Self {
-            coordinators: (0..NODES).map(|place| ports.address(place)).collect(),
-            services: services.map(|place| ports.address(place)).collect(),
+            coordinators: (0..NODES).map(|index| ports.address(index)).collect(),
+            services: services.map(|index| ports.address(index)).collect(),
         }
     }
 

@@ -148,10 +148,10 @@ impl Inventory {
                 .first_free("room", ROOMS)
                 .ok_or("every room is taken or held")?,
             ServiceKind::Payment => {
-                let room = CARD_LIMIT_CENTS.saturating_sub(state.claimed(&claim.item));
-                if claim.amount > room {
+                let remaining = CARD_LIMIT_CENTS.saturating_sub(state.claimed(&claim.item));
+                if claim.amount > remaining {
                     return Err(format!(
-                        "{} has {room} cents left of its limit, {} are requested",
+                        "{} has {remaining} cents left of its limit, {} are requested",
                         claim.item, claim.amount
                     ));
                 }

@@ -93,9 +93,9 @@ async fn serve(role: Role) -> Result<(), BoxError> {
 }
 
 /// Books journeys on a new cluster. Returns whether the audit holds.
-async fn run_journeys(folder: &Path, journeys: usize, at_once: usize) -> Result<bool, BoxError> {
+async fn run_journeys(folder: &Path, journeys: usize, concurrency: usize) -> Result<bool, BoxError> {
     let mut cluster = Cluster::start(&std::env::current_exe()?, folder)?;
-    let report = booking::run::run(&mut cluster, journeys, at_once).await?;
+    let report = booking::run::run(&mut cluster, journeys, concurrency).await?;
     println!("{report}");
     Ok(report.holds())
 }

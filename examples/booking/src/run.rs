@@ -123,11 +123,11 @@ impl RunClient {
     }
 
     /// Books journeys, with a limit on those in flight.
-    pub async fn book(&self, orders: Vec<Order>, at_once: usize) -> Vec<Outcome> {
+    pub async fn book(&self, orders: Vec<Order>, concurrency: usize) -> Vec<Outcome> {
         let book = |order: Order| async move { self.client.book(&order).await };
         futures::stream::iter(orders)
             .map(book)
-            .buffer_unordered(at_once)
+            .buffer_unordered(concurrency)
             .collect()
             .await
     }
@@ -136,7 +136,7 @@ impl RunClient {
     pub async fn ledgers(&self) -> Result<Ledgers, RunError> {
         let mut ledgers = Ledgers::new();
         for service_kind in ServiceKind::ALL {
-            let silent = |source| RunError::LedgerUnreadable { service_kind, source };
+            let unreadable = |source| RunError::LedgerUnreadable { service_kind, source };
             let ledger = ledgers.entry(service_kind).or_default();
             let mut after = String::new();
             loop {
@@ -148,7 +148,7 @@ impl RunClient {
                     .clone()
                     .list(request)
                     .await
-                    .map_err(silent)?;
+                    .map_err(unreadable)?;
                 for entry in page.into_inner().entries {
                     after.clone_from(&entry.transaction);
                     let transaction = entry.transaction.parse()?;
@@ -173,11 +173,11 @@ pub fn orders(count: usize) -> Vec<Order> {
 }
 
 /// Books journeys and audits the ledgers.
-pub async fn run(cluster: &mut Cluster, journeys: usize, at_once: usize) -> Result<Report, RunError> {
+pub async fn run(cluster: &mut Cluster, journeys: usize, concurrency: usize) -> Result<Report, RunError> {
     let travel = RunClient::new(cluster.addresses())?;
     travel.until_ready(cluster).await?;
     let started = Instant::now();
-    let outcomes = travel.book(orders(journeys), at_once).await;
+    let outcomes = travel.book(orders(journeys), concurrency).await;
     let took = started.elapsed();
     travel.until_at_rest(cluster).await?;
     let ledgers = travel.ledgers().await?;
@@ -213,8 +213,8 @@ impl Report {
     }
 
     /// The number of outcomes that match.
-    pub fn count(&self, like: impl Fn(&Outcome) -> bool) -> usize {
-        self.outcomes.iter().filter(|outcome| like(outcome)).count()
+    pub fn count(&self, is_match: impl Fn(&Outcome) -> bool) -> usize {
+        self.outcomes.iter().filter(|outcome| is_match(outcome)).count()
     }
 }
 

@@ -65,9 +65,9 @@ async fn crash_at_point(
     }
     let orders = travellers(service_kind, point, attempt);
     // For crash points after the vote, journeys run one at a time, because the checks depend on which journey triggers the crash.
-    let at_once = if point.is_before_promise() { CONCURRENCY } else { 1 };
+    let concurrency = if point.is_before_promise() { CONCURRENCY } else { 1 };
     let (results, ()) = tokio::join!(
-        travel.book(orders, at_once),
+        travel.book(orders, concurrency),
         restart_after_crash(cluster, service_kind, &what)
     );
     travel.until_at_rest(cluster).await.unwrap();

@@ -43,7 +43,9 @@ impl HttpClient {
             let content = content.collect().await?.to_bytes();
             Ok::<_, BoxError>(Response::from_parts(parts, content))
         });
-        answered.await?
+        answered
+            .await
+            .map_err(|_| format!("{url} did not answer within {TIMEOUT:?}"))?
     }
 
     /// Calls a service that deduplicates requests by key. Any status but success is an error, after which the consumer retries the

@@ -103,14 +103,14 @@ pub fn busy() -> String {
 }
 
 fn page(title: &str, content: Content, body: &str) -> String {
-    let (refresh, attribute, follow) = match content {
+    let (refresh, attribute, script) = match content {
         Content::Live => (REFRESH, " data-live", LIVE_SCRIPT),
         Content::Final => ("", "", ""),
     };
     format!(
         "<!doctype html><html lang=\"en\"><head><meta charset=\"utf-8\"><title>{title}</title>\
          <meta name=\"viewport\" content=\"width=device-width\">{refresh}<style>{STYLE}</style></head>\
-         <body><main{attribute}>{body}</main>{follow}</body></html>"
+         <body><main{attribute}>{body}</main>{script}</body></html>"
     )
 }
 

@@ -56,8 +56,8 @@ impl Basket {
     fn order(&self) -> Option<Value> {
         let is_name =
             (1..=100).contains(&self.customer.chars().count()) && !self.customer.contains(char::is_control);
-        let is_fit = is_name && (1..=10).contains(&self.quantity);
-        let (_, cents) = PRICES.iter().find(|(item, _)| is_fit && *item == self.item)?;
+        let is_valid = is_name && (1..=10).contains(&self.quantity);
+        let (_, cents) = PRICES.iter().find(|(item, _)| is_valid && *item == self.item)?;
         Some(json!({
             "customer": self.customer,
             "item": self.item,
@@ -121,8 +121,8 @@ pub async fn answer(client: &Client, key: &IdempotencyKey, basket: &Basket) -> R
         Err(error) if is_mismatch(&*error) => {
             // The price is part of the order. It may have changed since an earlier request with this key, which got no answer but may have
             // succeeded.
-            let known = "an order with this key and another content or price may have been placed: ask the shop before you use a new key";
-            (StatusCode::UNPROCESSABLE_ENTITY, known).into_response()
+            let message = "an order with this key and another content or price may have been placed: ask the shop before you use a new key";
+            (StatusCode::UNPROCESSABLE_ENTITY, message).into_response()
         }
         Err(error) => {
             let error = error_chain(&*error);

@@ -33,7 +33,7 @@ pub async fn place(client: &Client, order: &CustomerOrder) -> Result<Decision, B
     place_until(client, order, Instant::now() + TIMEOUT).await
 }
 
-/// Like [`place`], but starts no further attempt after `deadline`.
+/// Like [`place`], but gives up at the first retryable abort after `deadline`.
 pub async fn place_until(
     client: &Client,
     order: &CustomerOrder,

@@ -80,8 +80,8 @@ async fn migrate(database: &str) -> Result<(), BoxError> {
     .execute(&mut *sql)
     .await?;
     for (name, statements) in MIGRATIONS {
-        let note = query("insert into migrations values ($1) on conflict do nothing");
-        if note.bind(name).execute(&mut *sql).await?.rows_affected() == 1 {
+        let mark_applied = query("insert into migrations values ($1) on conflict do nothing");
+        if mark_applied.bind(name).execute(&mut *sql).await?.rows_affected() == 1 {
             raw_sql(statements).execute(&mut *sql).await?;
         }
     }

@@ -94,9 +94,11 @@ async fn a_timeout_is_never_reported_as_an_abort() {
     // The first attempt aborts, because the stock service is down until after its voting deadline.
     let mut options = ClientOptions::new("shop".parse().unwrap(), shop.coordinators());
     options.voting_timeout = Some(Duration::from_millis(1));
-    let hasty = Client::new(options, TcpConnector::shared().as_ref()).unwrap();
+    let short_timeout_client = Client::new(options, TcpConnector::shared().as_ref()).unwrap();
     shop.kill(Process::StockService).unwrap();
-    place_until(&hasty, &order, Instant::now()).await.unwrap_err();
+    place_until(&short_timeout_client, &order, Instant::now())
+        .await
+        .unwrap_err();
     shop.restart(Process::StockService).unwrap();
     assert_eq!(place(&client, &order).await.unwrap(), Decision::Commit);
     // This retry times out at the aborted attempt, before it reaches the committed one.

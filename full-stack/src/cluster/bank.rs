@@ -152,7 +152,7 @@ struct BankState {
     promised: BTreeSet<TransactionId>,
     /// Applied changes without a checkpoint. A crash may lose them, so the amounts that they credit cannot be spent yet.
     unsynced: BTreeMap<TransactionId, Changes>,
-    draw: SeededRng,
+    rng: SeededRng,
 }
 
 impl Bank {
@@ -160,15 +160,15 @@ impl Bank {
         name: &str,
         vault: Vault,
         decided: DecisionObserver,
-        mut draw: SeededRng,
+        mut rng: SeededRng,
         pause: Duration,
     ) -> Self {
-        let syncs_commits = draw.between(0, 1) == 1;
+        let syncs_commits = rng.between(0, 1) == 1;
         let shared = BankState {
             holds: BTreeMap::new(),
             promised: BTreeSet::new(),
             unsynced: BTreeMap::new(),
-            draw,
+            rng,
         };
         Self {
             name: name.into(),
@@ -190,9 +190,9 @@ impl Bank {
         self.shared.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    async fn work(&self) {
-        let most = self.pause.as_micros() as u64;
-        let pause = self.lock().draw.between(0, most);
+    async fn simulate_work(&self) {
+        let max_micros = self.pause.as_micros() as u64;
+        let pause = self.lock().rng.between(0, max_micros);
         tokio::time::sleep(Duration::from_micros(pause)).await;
     }
 
@@ -203,7 +203,7 @@ impl Bank {
     /// Whether the balances suffice for these changes in addition to all holds.
     fn covers(&self, shared: &BankState, changes: &Changes) -> Result<bool, ResourceError> {
         for (account, by) in &changes.0 {
-            let Some(balance) = self.vault.balance(*account).map_err(broken)? else {
+            let Some(balance) = self.vault.balance(*account).map_err(resource_error)? else {
                 return Ok(false);
             };
             let held = shared.holds.values().filter_map(|held| held.0.get(account));
@@ -221,7 +221,7 @@ impl Bank {
     }
 
     fn apply(&self, transaction: TransactionId, changes: &Changes) -> Result<(), ResourceError> {
-        for (account, balance) in self.vault.apply(transaction, changes).map_err(broken)? {
+        for (account, balance) in self.vault.apply(transaction, changes).map_err(resource_error)? {
             let what = format!(
                 "{} has {balance} in account {account} after {transaction}",
                 self.name
@@ -238,7 +238,7 @@ impl ResourceManager for Bank {
         transaction: TransactionId,
         operation: Bytes,
     ) -> Result<Preparation, ResourceError> {
-        self.work().await;
+        self.simulate_work().await;
         let no = |reason: &str| {
             Ok(Preparation::No {
                 reason: reason.to_owned(),
@@ -266,9 +266,9 @@ impl ResourceManager for Bank {
 
     async fn commit(&self, transaction: TransactionId, redo: Bytes) -> Result<Durable, ResourceError> {
         self.decided.check_received(&self.name, transaction, true);
-        self.work().await;
+        self.simulate_work().await;
         let changes = Changes::decode(&redo).unwrap_or_default();
-        let is_applied = self.vault.is_applied(transaction).map_err(broken)?;
+        let is_applied = self.vault.is_applied(transaction).map_err(resource_error)?;
         if is_applied {
             self.notes.count("commit_repeated_after_a_crash");
         }
@@ -282,8 +282,8 @@ impl ResourceManager for Bank {
             return Ok(Durable::AfterSync);
         }
         // A crash here loses changes without a checkpoint.
-        self.work().await;
-        self.vault.table.checkpoint().map_err(broken)?;
+        self.simulate_work().await;
+        self.vault.table.checkpoint().map_err(resource_error)?;
         let mut shared = self.lock();
         shared.holds.remove(&transaction);
         shared.unsynced.remove(&transaction);
@@ -291,11 +291,11 @@ impl ResourceManager for Bank {
     }
 
     async fn sync(&self) -> Result<(), ResourceError> {
-        self.vault.table.checkpoint().map_err(broken)?;
+        self.vault.table.checkpoint().map_err(resource_error)?;
         self.lock().unsynced.clear();
         self.notes.count("commits_synced");
         // Simulates the duration of the sync. Commits in the meantime wait for the next one.
-        self.work().await;
+        self.simulate_work().await;
         Ok(())
     }
 
@@ -306,8 +306,8 @@ impl ResourceManager for Bank {
             // branches, so it checks only those: a new branch may also be released because its deadline has passed.
             self.decided.check_received(&self.name, transaction, false);
         }
-        self.work().await;
-        if self.vault.is_applied(transaction).map_err(broken)? {
+        self.simulate_work().await;
+        if self.vault.is_applied(transaction).map_err(resource_error)? {
             let what = format!(
                 "{} was asked to abort {transaction}, which it has committed",
                 self.name
@@ -320,7 +320,7 @@ impl ResourceManager for Bank {
     }
 
     async fn restore(&self, transaction: TransactionId, redo: Bytes) -> Result<(), ResourceError> {
-        if self.vault.is_applied(transaction).map_err(broken)? {
+        if self.vault.is_applied(transaction).map_err(resource_error)? {
             return Ok(());
         }
         let changes = Changes::decode(&redo).unwrap_or_default();
@@ -334,7 +334,7 @@ impl ResourceManager for Bank {
     }
 }
 
-fn broken(error: TableError) -> ResourceError {
+fn resource_error(error: TableError) -> ResourceError {
     ResourceError::failed(error)
 }
 

@@ -34,9 +34,9 @@ pub(crate) async fn coordinate(
     decided: DecisionObserver,
 ) -> Result<(), AnyError> {
     let notes = decided.notes();
-    let (run, draw) = machine.start_run();
+    let (run, rng) = machine.start_run();
     notes.trace(&machine.name, format!("starts, run {run}"));
-    let ended = match run_coordinator(&machine, &plan, decided, draw).await {
+    let ended = match run_coordinator(&machine, &plan, decided, rng).await {
         Ok(()) => "process stopped without an error".to_owned(),
         Err(error) => error.to_string(),
     };
@@ -49,7 +49,7 @@ async fn run_coordinator(
     machine: &Machine,
     plan: &Plan,
     decided: DecisionObserver,
-    draw: SeededRng,
+    rng: SeededRng,
 ) -> Result<(), AnyError> {
     let mut log_options = JournalOptions::new("raft log");
     log_options.segment_bytes = LOG_SEGMENT_BYTES;
@@ -68,7 +68,7 @@ async fn run_coordinator(
         connector: Arc::new(SimulatedConnector),
         credentials: None,
         clock: Arc::new(machine.clock.clone()),
-        ids: Arc::new(SeededIds(Mutex::new(draw))),
+        ids: Arc::new(SeededIds(Mutex::new(rng))),
         background: DiskExecutor::SlowTasks(plan.disk_pause.0),
     };
     let config = config(&machine.name, plan)?;
@@ -105,9 +105,9 @@ pub(crate) async fn participate(
     decided: DecisionObserver,
 ) -> Result<(), AnyError> {
     let notes = decided.notes();
-    let (run, draw) = machine.start_run();
+    let (run, rng) = machine.start_run();
     notes.trace(&machine.name, format!("starts, run {run}"));
-    let ended = match run_participant(&machine, &plan, draw, decided).await {
+    let ended = match run_participant(&machine, &plan, rng, decided).await {
         Ok(()) => "process stopped without an error".to_owned(),
         Err(error) => error.to_string(),
     };
@@ -119,11 +119,11 @@ pub(crate) async fn participate(
 async fn run_participant(
     machine: &Machine,
     plan: &Plan,
-    mut draw: SeededRng,
+    mut rng: SeededRng,
     decided: DecisionObserver,
 ) -> Result<(), AnyError> {
     let Some(vault) = machine.vault.clone() else {
-        unreachable!("participants have data");
+        unreachable!("the machine of a participant has no vault");
     };
     let coordinators = plan.coordinator_hosts();
     let mut options = ParticipantOptions::new(
@@ -145,11 +145,11 @@ async fn run_participant(
         table: Arc::new(machine.table.clone()),
         connector: Arc::new(SimulatedConnector),
         clock: Arc::new(machine.clock.clone()),
-        seed: draw.number(),
-        random: draw.number() as u32,
+        seed: rng.number(),
+        random: rng.number() as u32,
         writing: DiskExecutor::SlowTasks(plan.disk_pause.1),
     };
-    let bank = Bank::new(&machine.name, vault, decided, draw, plan.service_pause);
+    let bank = Bank::new(&machine.name, vault, decided, rng, plan.service_pause);
     let incoming = listen().await?;
     let participant = Participant::start_with(options, parts, bank.clone()).await?;
     machine.set_participant(participant.clone(), bank);
@@ -164,7 +164,7 @@ struct SeededIds(Mutex<SeededRng>);
 
 impl IdSource for SeededIds {
     fn random(&self) -> u128 {
-        let mut draw = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        u128::from(draw.number()) << 64 | u128::from(draw.number())
+        let mut rng = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        u128::from(rng.number()) << 64 | u128::from(rng.number())
     }
 }

@@ -48,9 +48,9 @@ impl Initiator {
     /// Submits transactions until the faults are over, then retries most of those with an unknown outcome, and submits new transactions
     /// until one commits.
     pub(crate) async fn work(self) -> Result<(), Box<dyn Error>> {
-        let mut draw = SeededRng::new(self.plan.seed, &self.name);
+        let mut rng = SeededRng::new(self.plan.seed, &self.name);
         let mut hosts = self.plan.coordinator_hosts();
-        let first = draw.between(0, hosts.len() as u64 - 1) as usize;
+        let first = rng.between(0, hosts.len() as u64 - 1) as usize;
         hosts.rotate_left(first);
         let addresses = hosts.iter().map(|host| address(host));
         let mut options = ClientOptions::new(CLUSTER.parse()?, addresses);
@@ -58,25 +58,25 @@ impl Initiator {
         let client = Client::new(options, &SimulatedConnector)?;
         let mut open = BTreeMap::new();
         while self.notes.now() < self.plan.fault_phase {
-            let think = draw.between(0, self.plan.think.as_millis() as u64);
+            let think = rng.between(0, self.plan.think.as_millis() as u64);
             tokio::time::sleep(Duration::from_millis(think)).await;
-            self.transact(&client, &mut draw, &mut open).await;
+            self.transact(&client, &mut rng, &mut open).await;
         }
         while !self.signals.healed.load(Ordering::Relaxed) {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
-        self.resolve_unknown(&client, &mut draw, open).await;
-        self.commit_new_transaction(&client, &mut draw).await;
+        self.resolve_unknown(&client, &mut rng, open).await;
+        self.commit_new_transaction(&client, &mut rng).await;
         self.signals.done.fetch_add(1, Ordering::Relaxed);
         Ok(())
     }
 
     /// Submits new transactions until one commits, because a cluster that finishes all earlier transactions may still be unable to commit a
     /// new one. Some of them may abort, because an account may lack funds and the voting timeout may be short, but each needs an outcome.
-    async fn commit_new_transaction(&self, client: &Client, draw: &mut SeededRng) {
+    async fn commit_new_transaction(&self, client: &Client, rng: &mut SeededRng) {
         let until = self.notes.now() + TIMEOUT_AFTER_HEALING;
         loop {
-            let (transaction, branches) = self.generate_transaction(draw);
+            let (transaction, branches) = self.generate_transaction(rng);
             let answer = self
                 .submit(client, transaction, &branches, TIMEOUT_AFTER_HEALING)
                 .await;
@@ -89,7 +89,7 @@ impl Initiator {
                     return self.notes.violate("unavailable_after_healing", what);
                 }
             }
-            tokio::time::sleep(Duration::from_millis(draw.between(20, 100))).await;
+            tokio::time::sleep(Duration::from_millis(rng.between(20, 100))).await;
         }
     }
 
@@ -97,60 +97,60 @@ impl Initiator {
     async fn transact(
         &self,
         client: &Client,
-        draw: &mut SeededRng,
+        rng: &mut SeededRng,
         open: &mut BTreeMap<TransactionId, Branches>,
     ) {
-        let (transaction, branches) = self.generate_transaction(draw);
-        let timeout = match draw.between(0, 9) {
-            0 => Duration::from_millis(draw.between(5, 200)),
-            1..=4 => Duration::from_millis(draw.between(300, 2_000)),
+        let (transaction, branches) = self.generate_transaction(rng);
+        let timeout = match rng.between(0, 9) {
+            0 => Duration::from_millis(rng.between(5, 200)),
+            1..=4 => Duration::from_millis(rng.between(300, 2_000)),
             _ => Duration::from_secs(6),
         };
-        let way = draw.between(0, 99);
-        let answer = if way < 10 {
+        let pattern = rng.between(0, 99);
+        let answer = if pattern < 10 {
             self.submit_concurrently(client, transaction, &branches, timeout)
                 .await
         } else {
             self.submit(client, transaction, &branches, timeout).await
         };
-        match way {
+        match pattern {
             10..=19 => drop(self.submit(client, transaction, &branches, timeout).await),
             20..=26 if answer == Answer::Committed => {
-                self.submit_conflicting(client, transaction, draw).await;
+                self.submit_conflicting(client, transaction, rng).await;
             }
             27..=36 => self.query_outcome(client, transaction, timeout).await,
             _ => {}
         }
         // Some applications never retry.
-        if matches!(answer, Answer::Unknown(_)) && draw.chance(60) {
+        if matches!(answer, Answer::Unknown(_)) && rng.chance(60) {
             open.insert(transaction, branches);
         }
     }
 
     /// Generates a transfer between two or three accounts at different participants, sometimes with an additional read-only branch.
-    fn generate_transaction(&self, draw: &mut SeededRng) -> (TransactionId, Branches) {
-        let random = u128::from(draw.number()) << 64 | u128::from(draw.number());
+    fn generate_transaction(&self, rng: &mut SeededRng) -> (TransactionId, Branches) {
+        let random = u128::from(rng.number()) << 64 | u128::from(rng.number());
         let transaction = TransactionId::new(HostClock::default().now(), random);
         let mut hosts = self.plan.participant_hosts();
-        let members = draw.between(2, (hosts.len() as u64).min(3));
+        let members = rng.between(2, (hosts.len() as u64).min(3));
         let mut chosen = BTreeSet::new();
         for _ in 0..members {
-            let place = draw.between(0, hosts.len() as u64 - 1) as usize;
-            chosen.insert(hosts.remove(place));
+            let index = rng.between(0, hosts.len() as u64 - 1) as usize;
+            chosen.insert(hosts.remove(index));
         }
-        let amount = draw.between(1, 12) as i64;
+        let amount = rng.between(1, 12) as i64;
         let mut parts: Vec<i64> = match chosen.len() {
             2 => vec![-amount, amount],
             _ => vec![-2 * amount, amount, amount],
         };
-        let turn = draw.between(0, parts.len() as u64 - 1) as usize;
+        let turn = rng.between(0, parts.len() as u64 - 1) as usize;
         parts.rotate_left(turn);
         let mut branches = Branches::new();
         for (host, part) in chosen.into_iter().zip(parts) {
-            let account = draw.between(0, self.plan.accounts - 1);
+            let account = rng.between(0, self.plan.accounts - 1);
             branches.insert(named(&host), Changes(BTreeMap::from([(account, part)])));
         }
-        if let Some(reader) = hosts.first().filter(|_| draw.chance(20)) {
+        if let Some(reader) = hosts.first().filter(|_| rng.chance(20)) {
             branches.insert(named(reader), Changes::default());
         }
         (transaction, branches)
@@ -185,8 +185,8 @@ impl Initiator {
     }
 
     /// Submits a different request under the id of a committed transaction. The request must have no effect (R12).
-    async fn submit_conflicting(&self, client: &Client, transaction: TransactionId, draw: &mut SeededRng) {
-        let (_, other) = self.generate_transaction(draw);
+    async fn submit_conflicting(&self, client: &Client, transaction: TransactionId, rng: &mut SeededRng) {
+        let (_, other) = self.generate_transaction(rng);
         let answer = call(client, transaction, &other, Duration::from_secs(3)).await;
         self.notes.trace(
             &self.name,
@@ -233,11 +233,11 @@ impl Initiator {
     async fn resolve_unknown(
         &self,
         client: &Client,
-        draw: &mut SeededRng,
+        rng: &mut SeededRng,
         open: BTreeMap<TransactionId, Branches>,
     ) {
         for (transaction, branches) in open {
-            let pause = draw.between(0, 50);
+            let pause = rng.between(0, 50);
             tokio::time::sleep(Duration::from_millis(pause)).await;
             self.notes.count("unknown_outcome_retried");
             let answer = self

@@ -79,7 +79,7 @@ impl Machine {
         for failure in self.failures() {
             failure.forget();
         }
-        (number, self.draw(number, "life"))
+        (number, self.rng(number, "life"))
     }
 
     pub(crate) fn set_participant(&self, participant: Participant, bank: Bank) {
@@ -162,9 +162,9 @@ impl Machine {
 
     /// Simulates a power loss: unsynced data may be lost partially or completely.
     pub(crate) fn after_power_loss(&self) {
-        let mut draw = self.draw(self.lock().number, "power loss");
+        let mut rng = self.rng(self.lock().number, "power loss");
         for disk in self.disks() {
-            disk.crash(draw.number());
+            disk.crash(rng.number());
         }
         for disk in [&self.folder, &self.journal, &self.snapshots] {
             disk.rescan();
@@ -173,10 +173,10 @@ impl Machine {
     }
 
     fn crash_tables(&self) {
-        let mut draw = self.draw(self.lock().number, "tables");
-        self.table.table.crash(draw.number());
+        let mut rng = self.rng(self.lock().number, "tables");
+        self.table.table.crash(rng.number());
         if let Some(vault) = &self.vault {
-            vault.table.crash(draw.number());
+            vault.table.crash(rng.number());
         }
     }
 
@@ -190,7 +190,7 @@ impl Machine {
         [folder, journal, snapshots, &self.table.failure]
     }
 
-    fn draw(&self, run: u64, purpose: &str) -> SeededRng {
+    fn rng(&self, run: u64, purpose: &str) -> SeededRng {
         SeededRng::new(self.seed, &format!("{} {run} {purpose}", self.name))
     }
 

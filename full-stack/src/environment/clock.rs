@@ -35,8 +35,8 @@ impl Clock for HostClock {
         let Some(elapsed) = turmoil::sim_elapsed() else {
             return Timestamp::from_unix_ms(self.last_ms.load(Ordering::Relaxed));
         };
-        let right = (EPOCH + elapsed).as_millis() as u64;
-        let shown = right.saturating_add_signed(self.ahead_ms.load(Ordering::Relaxed));
+        let true_time = (EPOCH + elapsed).as_millis() as u64;
+        let shown = true_time.saturating_add_signed(self.ahead_ms.load(Ordering::Relaxed));
         self.last_ms.store(shown, Ordering::Relaxed);
         Timestamp::from_unix_ms(shown)
     }

@@ -201,11 +201,11 @@ fn transactions_in(bytes: &[u8]) -> impl Iterator<Item = TransactionId> {
     // Fast path: most of a preallocated file is zeros.
     let blocks = bytes.chunks(BLOCK_BYTES).enumerate();
     let written = blocks.filter(|(_, block)| block.iter().fold(0, |all, byte| all | byte) != 0);
-    let places = written.flat_map(|(block, content)| {
+    let offsets = written.flat_map(|(block, content)| {
         let from = block * BLOCK_BYTES;
         from..from + content.len()
     });
-    places.filter_map(move |from| {
+    offsets.filter_map(move |from| {
         let id = bytes.get(from..from + ID_BYTES)?;
         if id[..common.len()] != common {
             return None;
@@ -269,7 +269,7 @@ mod tests {
 
     #[test]
     fn a_write_or_sync_after_a_failed_sync_is_a_violation() {
-        for goes_on in [
+        for use_file in [
             |file: &dyn DiskFile| file.sync_data().unwrap(),
             |file: &dyn DiskFile| file.write_at(&[1], 0).unwrap(),
         ] {
@@ -279,7 +279,7 @@ mod tests {
             assert!(file.sync_data().is_err());
             assert_eq!(notes.violations(), []);
             assert!(disk.failure.since().is_some());
-            goes_on(&*file);
+            use_file(&*file);
             assert_eq!(notes.violations()[0].kind, "active_after_a_failure");
         }
     }

@@ -28,7 +28,7 @@ pub(crate) struct Links {
 impl Links {
     /// Injects a fault into the link between two hosts.
     pub(crate) fn inject(&mut self, sim: &Sim<'_>, fault: u64, from: &str, to: &str, link_fault: LinkFault) {
-        let (pair, link_fault) = ordered(from, to, link_fault);
+        let (pair, link_fault) = sort_pair(from, to, link_fault);
         self.wanted
             .entry(pair.clone())
             .or_default()
@@ -80,7 +80,7 @@ impl Links {
     }
 }
 
-fn ordered(from: &str, to: &str, link_fault: LinkFault) -> ((String, String), LinkFault) {
+fn sort_pair(from: &str, to: &str, link_fault: LinkFault) -> ((String, String), LinkFault) {
     if from < to {
         return ((from.to_owned(), to.to_owned()), link_fault);
     }
@@ -98,7 +98,7 @@ mod tests {
 
     #[test]
     fn the_direction_is_independent_of_the_order_of_names() {
-        let muted = |from, to| ordered(from, to, LinkFault::DropFromFirst);
+        let muted = |from, to| sort_pair(from, to, LinkFault::DropFromFirst);
         assert_eq!(
             muted("a", "b"),
             (("a".into(), "b".into()), LinkFault::DropFromFirst)

@@ -42,7 +42,7 @@ pub(crate) async fn measure(shop: &Shop, turns: usize, duration: Duration) -> Tr
 
     let (mut holds, mut text, mut figures) = (true, String::new(), Vec::new());
     let mut next = 0;
-    for (clients, promised) in TARGET_RATIOS {
+    for (clients, target) in TARGET_RATIOS {
         let (mut with, mut without, mut ratios) = (Vec::new(), Vec::new(), Vec::new());
         // The first turn is a warm-up, which opens connections.
         for turn in 0..=turns {
@@ -59,10 +59,10 @@ pub(crate) async fn measure(shop: &Shop, turns: usize, duration: Duration) -> Tr
         }
         let (with, without) = (quartiles(with)[1], quartiles(without)[1]);
         let [low, ratio, high] = quartiles(ratios);
-        holds &= ratio >= promised;
+        holds &= ratio >= target;
         text += &format!(
             "\n{clients:>4} clients: {with:.0} requests a second, {without:.0} without keys: {ratio:.2} ({low:.2}-{high:.2}), \
-             target {promised}"
+             target {target}"
         );
         figures.push(json!({
             "clients": clients,
@@ -70,7 +70,7 @@ pub(crate) async fn measure(shop: &Shop, turns: usize, duration: Duration) -> Tr
             "without_keys": without,
             "ratio": ratio,
             "middle_half": [low, high],
-            "promised": promised,
+            "promised": target,
         }));
     }
     TrialResult {
@@ -110,7 +110,7 @@ async fn measure_rate(
 }
 
 async fn with_key(mut sql: Transaction<Session>, Path(number): Path<i64>) -> Answer {
-    place(&mut sql, number).await.map_err(failed)
+    place(&mut sql, number).await.map_err(server_error)
 }
 
 async fn without_key(State(pool): State<Arc<Pool<Service>>>, Path(number): Path<i64>) -> Answer {
@@ -122,7 +122,7 @@ async fn without_key(State(pool): State<Arc<Pool<Service>>>, Path(number): Path<
         lease.give_back();
         Ok::<_, BoxError>(placed)
     };
-    placed.await.map_err(failed)
+    placed.await.map_err(server_error)
 }
 
 /// The common handler of both services.
@@ -135,6 +135,6 @@ async fn place(sql: &mut Session, number: i64) -> Result<(StatusCode, String), B
     Ok((StatusCode::CREATED, json!({ "order": number }).to_string()))
 }
 
-fn failed(error: BoxError) -> (StatusCode, String) {
+fn server_error(error: BoxError) -> (StatusCode, String) {
     (StatusCode::INTERNAL_SERVER_ERROR, error.to_string())
 }

@@ -14,8 +14,8 @@ use crate::world::World;
 #[tokio::test(flavor = "multi_thread")]
 async fn without_its_database_a_service_asks_for_a_retry() {
     for mut world in World::both("outage").await {
-        let (_, place) = world.url.split_once('@').unwrap();
-        let (server, _) = place.split_once('/').unwrap();
+        let (_, location) = world.url.split_once('@').unwrap();
+        let (server, _) = location.split_once('/').unwrap();
         let network = TcpProxy::start(server.to_owned()).await;
         world.database = Service::new(&world.url.replace(server, &network.address)).await;
         let shop = Shop::new(world).await;

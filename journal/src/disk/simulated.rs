@@ -4,7 +4,7 @@ use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crate::disk::simulated_file::{SimulatedFile, SplitMix64};
-use crate::disk::simulated_machine::{EntryChange, Machine, UnsyncedLoss, is_due};
+use crate::disk::simulated_machine::{EntryChange, Machine, UnsyncedLoss, count_down};
 use crate::disk::{Disk, DiskFile};
 
 /// A directory of files in memory, for tests and simulations. Clones are the same disk.
@@ -33,11 +33,11 @@ impl SimulatedDisk {
     /// Simulates a power loss and a restart. The seed determines which unsynced bytes each file keeps: none, a prefix, any version of
     /// each 512-byte sector, or all. Afterwards open handles are invalid, and injected faults are cleared.
     pub fn crash(&self, seed: u64) {
-        let mut choice = SplitMix64::new(seed);
+        let mut random = SplitMix64::new(seed);
         let mut machine = self.lock();
-        machine.settle_entries(&mut choice);
+        machine.settle_entries(&mut random);
         for file in machine.files.values_mut() {
-            file.crash(&mut choice);
+            file.crash(&mut random);
         }
         machine.restart();
     }
@@ -251,7 +251,7 @@ impl Handle {
         let mut machine = self.machine()?;
         machine.begin_operation()?;
         machine.syncs += 1;
-        let fault = is_due(&mut machine.sync_fault);
+        let fault = count_down(&mut machine.sync_fault);
         let file = self.file(&mut machine)?;
         match fault {
             None => {
@@ -286,7 +286,7 @@ impl DiskFile for Handle {
         let mut machine = self.machine()?;
         machine.begin_operation()?;
         machine.writes += 1;
-        let fault = is_due(&mut machine.write_fault);
+        let fault = count_down(&mut machine.write_fault);
         let file = self.file(&mut machine)?;
         match fault {
             None => {

@@ -82,19 +82,19 @@ impl SimulatedFile {
     }
 
     /// Simulates a power loss. Of the unsynced writes it keeps none, a prefix, any version of each sector, or all.
-    pub(crate) fn crash(&mut self, choice: &mut SplitMix64) {
-        match choice.below(4) {
+    pub(crate) fn crash(&mut self, random: &mut SplitMix64) {
+        match random.below(4) {
             0 => {}
-            1 => self.keep_prefix(choice),
-            2 => self.keep_sectors(choice),
+            1 => self.keep_prefix(random),
+            2 => self.keep_sectors(random),
             _ => self.sync(),
         }
         self.lose_unsynced();
     }
 
-    fn keep_prefix(&mut self, choice: &mut SplitMix64) {
+    fn keep_prefix(&mut self, random: &mut SplitMix64) {
         let total: usize = self.unsynced.iter().map(|write| write.bytes.len()).sum();
-        let mut left = choice.below(total as u64 + 1) as usize;
+        let mut left = random.below(total as u64 + 1) as usize;
         for write in &self.unsynced {
             let kept = left.min(write.bytes.len());
             write.apply(&mut self.durable, kept);
@@ -103,7 +103,7 @@ impl SimulatedFile {
     }
 
     /// Picks a version of each sector independently: its content before the unsynced writes, or after one of them.
-    fn keep_sectors(&mut self, choice: &mut SplitMix64) {
+    fn keep_sectors(&mut self, random: &mut SplitMix64) {
         let before = self.durable.clone();
         let sectors = self.cached.len().div_ceil(SECTOR_BYTES);
         for sector in 0..sectors {
@@ -113,7 +113,7 @@ impl SimulatedFile {
                 .iter()
                 .filter(|write| write.touches(from, from + SECTOR_BYTES))
                 .collect();
-            let kept = choice.below(touching.len() as u64 + 1) as usize;
+            let kept = random.below(touching.len() as u64 + 1) as usize;
             if kept == 0 {
                 continue;
             }
@@ -126,8 +126,8 @@ impl SimulatedFile {
             // Copies only this sector, because large files have many.
             let mut version = vec![0; until - from];
             if from < before.len() {
-                let there = before.len().min(until) - from;
-                version[..there].copy_from_slice(&before[from..from + there]);
+                let existing = before.len().min(until) - from;
+                version[..existing].copy_from_slice(&before[from..from + existing]);
             }
             for write in kept {
                 let (start, end) = (write.offset.max(from), write.end().min(until));

@@ -73,13 +73,13 @@ impl Machine {
     }
 
     /// Decides which directory entries survive a power loss.
-    pub(crate) fn settle_entries(&mut self, choice: &mut SplitMix64) {
+    pub(crate) fn settle_entries(&mut self, random: &mut SplitMix64) {
         let entries = std::mem::take(&mut self.entries);
-        let prefix = choice.below(entries.len() as u64 + 1) as usize;
-        let any = choice.below(2) == 0;
+        let prefix = random.below(entries.len() as u64 + 1) as usize;
+        let any_subset = random.below(2) == 0;
         for (position, change) in entries.into_iter().enumerate() {
-            let kept = if any {
-                choice.below(2) == 0
+            let kept = if any_subset {
+                random.below(2) == 0
             } else {
                 position < prefix
             };
@@ -122,7 +122,7 @@ impl EntryChange {
 }
 
 /// Counts down to an injected fault, and returns it when it is due.
-pub(crate) fn is_due<T: Copy>(fault: &mut Option<(u64, T)>) -> Option<T> {
+pub(crate) fn count_down<T: Copy>(fault: &mut Option<(u64, T)>) -> Option<T> {
     let (left, what) = fault.as_mut()?;
     *left = left.saturating_sub(1);
     let what = *what;

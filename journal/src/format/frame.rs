@@ -265,7 +265,7 @@ pub(crate) fn u64_at(bytes: &[u8], offset: usize) -> u64 {
 mod tests {
     use super::*;
 
-    const PLACE: Address = Address {
+    const ADDRESS: Address = Address {
         segment: 3,
         offset: 640,
     };
@@ -274,7 +274,7 @@ mod tests {
         let mut buffer = Vec::new();
         encode(
             &mut buffer,
-            PLACE,
+            ADDRESS,
             7,
             Sequence::new(12),
             Sequence::new(9),
@@ -294,7 +294,7 @@ mod tests {
             48,
             "32 of header, 8 of position, 4 of payload, aligned to 8"
         );
-        let frame = Frame::decode(&bytes, PLACE).unwrap();
+        let frame = Frame::decode(&bytes, ADDRESS).unwrap();
         assert_eq!(frame.kind, FrameKind::Truncation);
         assert_eq!(
             (frame.sequence.get(), frame.durable_before.get(), frame.previous),
@@ -310,9 +310,27 @@ mod tests {
     #[test]
     fn a_frame_is_valid_at_its_own_address_only() {
         let bytes = encoded(Content::Record { payload: b"a" });
-        assert!(Frame::decode(&bytes, PLACE).is_some());
-        assert!(Frame::decode(&bytes, Address { segment: 4, ..PLACE }).is_none());
-        assert!(Frame::decode(&bytes, Address { offset: 648, ..PLACE }).is_none());
+        assert!(Frame::decode(&bytes, ADDRESS).is_some());
+        assert!(
+            Frame::decode(
+                &bytes,
+                Address {
+                    segment: 4,
+                    ..ADDRESS
+                }
+            )
+            .is_none()
+        );
+        assert!(
+            Frame::decode(
+                &bytes,
+                Address {
+                    offset: 648,
+                    ..ADDRESS
+                }
+            )
+            .is_none()
+        );
     }
 
     #[test]
@@ -321,7 +339,7 @@ mod tests {
         for bit in 0..bytes.len() * 8 {
             let mut damaged = bytes.clone();
             damaged[bit / 8] ^= 1 << (bit % 8);
-            assert!(Frame::decode(&damaged, PLACE).is_none(), "bit {bit}");
+            assert!(Frame::decode(&damaged, ADDRESS).is_none(), "bit {bit}");
         }
     }
 

@@ -64,8 +64,8 @@ fn concurrent_appends_share_syncs() {
     let running = writer.spawn().unwrap();
     let before = disk.syncs();
     // The callback blocks the writer until all records are appended.
-    let (go_on, may_go_on) = mpsc::channel::<()>();
-    let first = move |_| may_go_on.recv().unwrap();
+    let (unblock, unblocked) = mpsc::channel::<()>();
+    let first = move |_| unblocked.recv().unwrap();
     journal.append("the first", first).unwrap();
     let (answers, answered) = mpsc::channel();
     thread::scope(|scope| {
@@ -81,7 +81,7 @@ fn concurrent_appends_share_syncs() {
             });
         }
     });
-    go_on.send(()).unwrap();
+    unblock.send(()).unwrap();
     for _ in 0..THREADS * APPENDS {
         answered.recv().unwrap().unwrap();
     }

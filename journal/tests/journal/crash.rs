@@ -73,7 +73,7 @@ fn recover_and_append(disk: &SimulatedDisk, oracle: &mut Oracle, context: &str) 
 }
 
 /// A journal with earlier records, so that the workload begins in the middle of a segment.
-fn used() -> (SimulatedDisk, Oracle) {
+fn used_journal() -> (SimulatedDisk, Oracle) {
     let (disk, mut oracle) = (SimulatedDisk::new(), Oracle::default());
     run_workload(&disk, &mut oracle).unwrap();
     (disk, oracle)
@@ -81,7 +81,7 @@ fn used() -> (SimulatedDisk, Oracle) {
 
 /// Runs the workload with a power loss at each of its operations in turn.
 fn for_each_power_loss(mut each: impl FnMut(u64, &SimulatedDisk, &Oracle)) {
-    for (disk, oracle) in [(SimulatedDisk::new(), Oracle::default()), used()] {
+    for (disk, oracle) in [(SimulatedDisk::new(), Oracle::default()), used_journal()] {
         let whole = disk.fork();
         run_workload(&whole, &mut oracle.clone()).unwrap();
         let operations = disk.operations()..whole.operations();
@@ -150,7 +150,7 @@ fn for_each_fault(
     fail: impl Fn(&SimulatedDisk, u64),
     mut each: impl FnMut(u64, &SimulatedDisk, &Oracle),
 ) {
-    for (disk, oracle) in [(SimulatedDisk::new(), Oracle::default()), used()] {
+    for (disk, oracle) in [(SimulatedDisk::new(), Oracle::default()), used_journal()] {
         let whole = disk.fork();
         run_workload(&whole, &mut oracle.clone()).unwrap();
         let faults = count(&whole) - count(&disk);

@@ -10,7 +10,7 @@ struct Image {
 }
 
 /// A journal with every kind of frame, idle in the middle of its third segment. The first segment was released.
-fn running() -> (Driver, Image) {
+fn running_journal() -> (Driver, Image) {
     let disk = SimulatedDisk::new();
     let mut driver = Driver::open(&disk);
     for number in 0..17 {
@@ -45,8 +45,8 @@ fn running() -> (Driver, Image) {
 }
 
 fn images() -> [Image; 2] {
-    let (_driver, idle) = running();
-    let (driver, closed) = running();
+    let (_driver, idle) = running_journal();
+    let (driver, closed) = running_journal();
     driver.close();
     [
         Image {
@@ -319,7 +319,7 @@ fn a_foreign_record_is_refused_despite_a_valid_checksum() {
 }
 
 /// Two synced groups without a seal, as after a crash between sync and seal.
-fn unsealed() -> SimulatedDisk {
+fn unsealed_journal() -> SimulatedDisk {
     let disk = SimulatedDisk::new();
     let mut driver = Driver::open(&disk);
     for text in ["one", "two"] {
@@ -333,7 +333,7 @@ fn unsealed() -> SimulatedDisk {
 
 #[test]
 fn a_later_group_proves_an_earlier_one_durable() {
-    let disk = unsealed();
+    let disk = unsealed_journal();
     disk.flip_bit(FIRST_SEGMENT, 96 + 32, 0);
     assert!(matches!(
         open(&disk, small()).err().unwrap(),
@@ -344,14 +344,14 @@ fn a_later_group_proves_an_earlier_one_durable() {
 #[test]
 fn damage_to_an_unsealed_last_group_looks_like_a_torn_tail() {
     // The only undetected loss. It requires both a power loss and damage to the last group.
-    let disk = unsealed();
+    let disk = unsealed_journal();
     disk.flip_bit(FIRST_SEGMENT, 136 + 32, 0);
     assert_eq!(open(&disk, small()).unwrap().2.len(), 1);
 }
 
 #[test]
 fn recovery_seals_the_records_so_that_later_damage_is_detected() {
-    let disk = unsealed();
+    let disk = unsealed_journal();
     assert_eq!(open(&disk, small()).unwrap().2.len(), 2);
     disk.crash_losing_everything();
     disk.flip_bit(FIRST_SEGMENT, 136 + 32, 0);
@@ -363,7 +363,7 @@ fn recovery_seals_the_records_so_that_later_damage_is_detected() {
 
 #[test]
 fn a_torn_tail_is_zeroed_before_the_next_append() {
-    let disk = unsealed();
+    let disk = unsealed_journal();
     // A remnant of a torn group: a valid frame that would continue the journal if the record before it was appended again.
     let mut driver = Driver::open(&disk);
     driver.append("aaa");

@@ -3,7 +3,7 @@
 use crate::driver::{Driver, FIRST_SEGMENT};
 use unanimo_journal::{Disk, Ending, Sequence, SimulatedDisk, inspect};
 
-fn used() -> (SimulatedDisk, Driver) {
+fn used_journal() -> (SimulatedDisk, Driver) {
     let disk = SimulatedDisk::new();
     let mut driver = Driver::open(&disk);
     driver.append("one");
@@ -25,7 +25,7 @@ fn an_empty_directory_holds_no_journal() {
 
 #[test]
 fn every_frame_is_shown_with_its_bytes() {
-    let (disk, _driver) = used();
+    let (disk, _driver) = used_journal();
     let expected = "\
 test-journal-0000000000000001.segment: segment 1, 4096 bytes, header valid
         64  begin           0  durable      0       0 bytes  crc ok
@@ -41,7 +41,7 @@ The journal ends after record 3 in test-journal-0000000000000001.segment at 264:
 
 #[test]
 fn a_journal_without_a_seal_is_open_or_torn() {
-    let (disk, mut driver) = used();
+    let (disk, mut driver) = used_journal();
     driver.append("x");
     driver.append("y");
     driver.writer.step();
@@ -76,7 +76,7 @@ fn a_journal_without_a_seal_is_open_or_torn() {
 
 #[test]
 fn damage_is_reported_with_its_proof() {
-    let (disk, _driver) = used();
+    let (disk, _driver) = used_journal();
     disk.flip_bit(FIRST_SEGMENT, 96 + 32, 0);
     let text = render(&disk);
     assert!(
@@ -120,7 +120,7 @@ fn every_problem_that_prevents_opening_is_listed() {
 
 #[test]
 fn a_stray_copy_is_not_taken_for_the_journal() {
-    let (disk, _driver) = used();
+    let (disk, _driver) = used_journal();
     let copy = format!("copy of {FIRST_SEGMENT}");
     disk.put(&copy, b"");
     let inspection = inspect(&disk).unwrap();

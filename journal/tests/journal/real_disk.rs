@@ -22,11 +22,11 @@ fn ignore(_: Sequence, _: &[u8]) -> Result<(), Box<dyn std::error::Error + Send 
     Ok(())
 }
 
-fn replayed(disk: Arc<dyn Disk>) -> BTreeMap<Sequence, Vec<u8>> {
-    replayed_with(disk, options())
+fn replay(disk: Arc<dyn Disk>) -> BTreeMap<Sequence, Vec<u8>> {
+    replay_with(disk, options())
 }
 
-fn replayed_with(disk: Arc<dyn Disk>, options: Options) -> BTreeMap<Sequence, Vec<u8>> {
+fn replay_with(disk: Arc<dyn Disk>, options: Options) -> BTreeMap<Sequence, Vec<u8>> {
     let mut records = BTreeMap::new();
     let opened = Journal::open(disk, options, &mut |sequence, payload| {
         assert!(
@@ -69,7 +69,7 @@ fn a_lone_record_is_durable_after_the_linger() {
     journal.close();
     running.join().unwrap();
     drop(journal);
-    assert_eq!(replayed(disk).len(), 3);
+    assert_eq!(replay(disk).len(), 3);
 }
 
 #[test]
@@ -121,7 +121,7 @@ fn records_of_many_threads_are_replayed() {
     let appended = appended.into_inner().unwrap();
     assert_eq!(appended.len(), 480);
     assert!(disk.list().unwrap().len() > 4);
-    assert!(replayed(disk) == appended);
+    assert!(replay(disk) == appended);
 }
 
 #[test]
@@ -140,7 +140,7 @@ fn released_segments_are_removed_during_appends() {
     assert_eq!(first, Sequence::new(60));
     drop(journal);
     // Ten segments were filled. The replay begins at the last release that freed a segment, which may be before `first`.
-    let records = replayed(disk.clone());
+    let records = replay(disk.clone());
     assert!(records.contains_key(&first));
     assert!(records.len() < 12, "{}", records.len());
     assert!(disk.list().unwrap().len() <= 3, "{:?}", disk.list());
@@ -186,7 +186,7 @@ fn a_long_journal_that_is_only_replayed_holds_few_files_open() {
         note_open();
     });
     assert!(disk.list().unwrap().len() >= 50, "two records fill a segment");
-    assert!(replayed_with(disk.clone(), options.clone()) == expected);
+    assert!(replay_with(disk.clone(), options.clone()) == expected);
     let opened = Journal::open(disk.clone(), options.clone(), &mut |_, _| {
         note_open();
         Ok(())
@@ -200,7 +200,7 @@ fn a_long_journal_that_is_only_replayed_holds_few_files_open() {
         expected.insert(append(journal, "last".to_string()), b"last".to_vec());
     });
     assert!(disk.list().unwrap().len() <= 13, "{:?}", disk.list());
-    assert!(replayed_with(disk.clone(), options) == expected.split_off(&kept));
+    assert!(replay_with(disk.clone(), options) == expected.split_off(&kept));
 
     assert!((1..=6).contains(&most_open), "{most_open} files were open");
 }
@@ -214,7 +214,7 @@ fn dropping_the_last_handle_ends_the_threads() {
     journal.append_lazily("last words").unwrap();
     drop(journal);
     running.join().unwrap();
-    assert_eq!(replayed(disk).into_values().collect::<Vec<_>>(), [b"last words"]);
+    assert_eq!(replay(disk).into_values().collect::<Vec<_>>(), [b"last words"]);
 }
 
 #[test]

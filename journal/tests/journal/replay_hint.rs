@@ -42,7 +42,7 @@ impl Hint {
         disk: &SimulatedDisk,
     ) -> Result<(Journal, Writer, DeferredCheck, Records), OpenError> {
         let recognise = |payload: &[u8]| payload == self.payload;
-        let known = ReplayHint {
+        let hint = ReplayHint {
             from: self.from,
             also: self.also.clone(),
             released: self.released,
@@ -56,7 +56,7 @@ impl Hint {
         };
         let disk = Arc::new(disk.clone());
         let (journal, writer, unread) =
-            Journal::open_as_known(disk, replayed_only(), Some(&known), &mut replay)?;
+            Journal::open_as_known(disk, replayed_only(), Some(&hint), &mut replay)?;
         Ok((journal, writer, unread, replayed))
     }
 }
@@ -259,7 +259,7 @@ fn damage_is_refused_in_read_segments_and_deferred_in_skipped_ones() {
         "unsuitable hint: segments {also} and {from} of {files:?}"
     );
     let segments = inspect(&disk).unwrap().segments;
-    let (mut refused, mut overlooked) = (0, 0);
+    let (mut refused, mut deferred) = (0, 0);
     for (number, segment) in segments.iter().enumerate() {
         let is_read = number == also || number + 1 >= from;
         // One byte of each frame is enough, because the checksum covers all of them.
@@ -277,7 +277,7 @@ fn damage_is_refused_in_read_segments_and_deferred_in_skipped_ones() {
                         is_whole || !(is_read || is_first),
                         "{context}: damage not detected"
                     );
-                    overlooked += usize::from(!is_whole);
+                    deferred += usize::from(!is_whole);
                 }
                 Err(error) => {
                     assert!(!is_whole && (is_read || is_first), "{context}: {error}");
@@ -288,8 +288,8 @@ fn damage_is_refused_in_read_segments_and_deferred_in_skipped_ones() {
         }
     }
     assert!(
-        refused > 10 && overlooked > 10,
-        "{refused} refused, {overlooked} overlooked"
+        refused > 10 && deferred > 10,
+        "{refused} refused, {deferred} deferred"
     );
     // Earlier segments may be missing, because they were released.
     let oldest = segment_of(&disk, hint.released);
@@ -411,7 +411,7 @@ fn a_large_segment_is_checked_in_chunks_until_it_is_released() {
     }
     let landmark = driver.journal.durable();
     driver.close();
-    let known = ReplayHint {
+    let hint = ReplayHint {
         from: landmark,
         also: BTreeSet::new(),
         released: Sequence::FIRST,
@@ -420,7 +420,7 @@ fn a_large_segment_is_checked_in_chunks_until_it_is_released() {
     };
     let open = || {
         let disk = Arc::new(disk.fork());
-        Journal::open_as_known(disk, options.clone(), Some(&known), &mut |_, _| Ok(())).unwrap()
+        Journal::open_as_known(disk, options.clone(), Some(&hint), &mut |_, _| Ok(())).unwrap()
     };
     let chunks = |journal: &Journal, unread: &mut DeferredCheck| {
         let checks = std::iter::from_fn(|| unread.check_next(journal).unwrap().then_some(()));

@@ -204,13 +204,13 @@ impl Directory {
 
     /// The path of the most recently set-aside directory.
     pub(crate) fn last_set_aside(&self) -> Result<Option<PathBuf>, TableError> {
-        Ok(self.set_aside_before()?.map(|number| self.aside(number)))
+        Ok(self.last_aside_number()?.map(|number| self.aside(number)))
     }
 
     /// Renames the directory to its next free `.damaged-<n>`, and returns that path.
     pub(crate) fn set_aside(&self, reason: &str) -> Result<PathBuf, TableError> {
         let aside = self.aside(
-            self.set_aside_before()?
+            self.last_aside_number()?
                 .map_or(1, |number| number.saturating_add(1)),
         );
         fs::rename(&self.path, &aside).map_err(|error| TableError::open("move aside", &self.path, error))?;
@@ -229,7 +229,7 @@ impl Directory {
     }
 
     /// The highest `<n>` of a directory that was set aside.
-    fn set_aside_before(&self) -> Result<Option<u64>, TableError> {
+    fn last_aside_number(&self) -> Result<Option<u64>, TableError> {
         let siblings = names(&self.parent).map_err(|error| TableError::open("list", &self.parent, error))?;
         let prefix = suffixed(&self.path, ASIDE);
         let prefix = prefix.file_name().unwrap_or_default().to_string_lossy();

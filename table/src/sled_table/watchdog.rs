@@ -122,15 +122,15 @@ impl Calls {
                 call.failed_since.get_or_insert(now);
                 failed.push(call.database.clone());
             }
-            let lasting = now.saturating_duration_since(call.since);
-            let failing = call
+            let elapsed = now.saturating_duration_since(call.since);
+            let since_error = call
                 .failed_since
                 .map(|since| now.saturating_duration_since(since));
-            if lasting >= LIMIT || failing.is_some_and(|failing| failing >= LIMIT_AFTER_ERROR) {
+            if elapsed >= LIMIT || since_error.is_some_and(|since_error| since_error >= LIMIT_AFTER_ERROR) {
                 return Err(OverdueCall {
                     table: call.database.table(),
                     operation: call.operation,
-                    seconds: lasting.as_secs(),
+                    seconds: elapsed.as_secs(),
                     error: error.map(|error| error.to_string()),
                 });
             }

@@ -91,7 +91,7 @@ impl WriteBack {
         };
         // Each change may hide one entry of the base table.
         let wanted = limit.saturating_add(changes.len());
-        let entries = self.keep_failure(self.base.scan(from, until, wanted))?;
+        let entries = self.record_failure(self.base.scan(from, until, wanted))?;
         Ok(merge(entries, changes, limit))
     }
 
@@ -112,7 +112,7 @@ impl WriteBack {
             drop(former);
             memtable
         };
-        self.keep_failure(self.base.apply(memtable.to_batch()))?;
+        self.record_failure(self.base.apply(memtable.to_batch()))?;
         let mut memory = self.write();
         memory.written_back += 1;
         memory.cache.apply(&memtable);
@@ -122,7 +122,7 @@ impl WriteBack {
     /// Makes everything durable that was applied before the call.
     pub(crate) fn checkpoint(&self) -> Result<(), TableError> {
         self.write_back()?;
-        self.keep_failure(self.base.checkpoint())
+        self.record_failure(self.base.checkpoint())
     }
 
     pub(crate) fn has_failed(&self) -> bool {
@@ -137,7 +137,7 @@ impl WriteBack {
     /// Reads a key from the base table. `written_back` is the number of write-backs at the time of the cache miss.
     fn get_from_base(&self, key: &[u8], written_back: u64) -> Result<Option<Vec<u8>>, TableError> {
         // A scan costs as little as a read, and for a missing key it also finds the gap around it.
-        let next = self.keep_failure(self.base.scan(key, None, 1))?.pop();
+        let next = self.record_failure(self.base.scan(key, None, 1))?.pop();
         let value = next
             .as_ref()
             .filter(|(found, _)| found == key)
@@ -163,7 +163,7 @@ impl WriteBack {
     fn check(&self) -> Result<(), TableError> {
         if self.writing_back.is_poisoned() {
             // After the panic the base table may lack a memtable that was visible to reads.
-            return self.keep_failure(Err(TableError::Failed {
+            return self.record_failure(Err(TableError::Failed {
                 table: "written-back",
                 operation: "write back",
                 reason: "the write-back panicked".into(),
@@ -173,7 +173,7 @@ impl WriteBack {
     }
 
     /// Makes the first error of the base table final.
-    fn keep_failure<T>(&self, result: Result<T, TableError>) -> Result<T, TableError> {
+    fn record_failure<T>(&self, result: Result<T, TableError>) -> Result<T, TableError> {
         result.map_err(|error| self.failure.get_or_init(|| error).clone())
     }
 }

@@ -279,11 +279,11 @@ fn the_thread_ends_with_the_last_handle() {
 fn sixty_four_callers_need_at_most_two_checkpoints() {
     const CALLERS: usize = 64;
     // The first checkpoint is blocked until all callers are in the queue.
-    let asked = Arc::new((Mutex::new(0_usize), Condvar::new()));
+    let queued = Arc::new((Mutex::new(0_usize), Condvar::new()));
     let hook = {
-        let asked = Arc::clone(&asked);
+        let queued = Arc::clone(&queued);
         move || {
-            let (count, changed) = &*asked;
+            let (count, changed) = &*queued;
             let wait = changed.wait_timeout_while(count.lock().unwrap(), DEADLINE, |count| *count < CALLERS);
             assert!(!wait.unwrap().1.timed_out());
         }
@@ -297,13 +297,13 @@ fn sixty_four_callers_need_at_most_two_checkpoints() {
     let thread = writer.spawn().unwrap();
     std::thread::scope(|scope| {
         for number in 0..CALLERS {
-            let (checkpointer, hooked, asked) =
-                (checkpointer.clone(), Arc::clone(&hooked), Arc::clone(&asked));
+            let (checkpointer, hooked, queued) =
+                (checkpointer.clone(), Arc::clone(&hooked), Arc::clone(&queued));
             scope.spawn(move || {
                 hooked.apply(put(&number.to_be_bytes())).unwrap();
                 let future = checkpointer.wait_durable();
-                *asked.0.lock().unwrap() += 1;
-                asked.1.notify_all();
+                *queued.0.lock().unwrap() += 1;
+                queued.1.notify_all();
                 block_on(future).unwrap();
             });
         }
@@ -328,12 +328,12 @@ fn concurrent_callers_share_the_syncs_of_a_real_disk() {
     let directory = parent.path().join("table");
     let checkpoints = Arc::new(AtomicU64::new(0));
     // The first checkpoint of a round is blocked until all callers are in the queue.
-    let asked = Arc::new((Mutex::new(0_u64), Condvar::new()));
+    let queued = Arc::new((Mutex::new(0_u64), Condvar::new()));
     let hook = {
-        let (checkpoints, asked) = (Arc::clone(&checkpoints), Arc::clone(&asked));
+        let (checkpoints, queued) = (Arc::clone(&checkpoints), Arc::clone(&queued));
         move || {
             checkpoints.fetch_add(1, Ordering::SeqCst);
-            let (count, changed) = &*asked;
+            let (count, changed) = &*queued;
             let wait =
                 changed.wait_timeout_while(count.lock().unwrap(), DEADLINE, |count| *count % THREADS != 0);
             assert!(!wait.unwrap().1.timed_out());
@@ -352,16 +352,16 @@ fn concurrent_callers_share_the_syncs_of_a_real_disk() {
     std::thread::scope(|scope| {
         for number in 0..THREADS {
             let (checkpointer, table) = (checkpointer.clone(), Arc::clone(&table));
-            let (start, asked) = (&start, &asked);
+            let (start, queued) = (&start, &queued);
             scope.spawn(move || {
                 for round in 0..ROUNDS {
                     start.wait();
                     table.apply(put(&[number as u8, round as u8])).unwrap();
-                    let mut count = asked.0.lock().unwrap();
+                    let mut count = queued.0.lock().unwrap();
                     let future = checkpointer.wait_durable();
                     *count += 1;
                     drop(count);
-                    asked.1.notify_all();
+                    queued.1.notify_all();
                     block_on(future).unwrap();
                 }
             });

@@ -45,7 +45,7 @@ fn a_packed_table_conforms() {
     });
 }
 
-/// Blocks exceed the limits of values and batches, which the caller's entries keep.
+/// Packed blocks may exceed the limits of values and batches, even if the caller's entries are within them.
 #[test]
 fn a_write_back_table_accepts_the_blocks_of_a_packed_table() {
     let (finish, finished) = std::sync::mpsc::channel();

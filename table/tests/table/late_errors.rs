@@ -21,7 +21,7 @@ fn a_checkpoint_returns_a_late_write_error() {
             println!("\nthe table hangs");
             std::process::exit(1);
         });
-        let error = work(SledTable::open(directory, options()));
+        let error = write_until_error(SledTable::open(directory, options()));
         println!("\nsaid: {error}");
         return;
     }
@@ -76,7 +76,7 @@ fn run_child(test: &str, call: &str, fault: &str) -> String {
 }
 
 /// Applies batches and writes checkpoints until there is an error.
-fn work(opened: Result<unanimo_table::OpenedTable, TableError>) -> TableError {
+fn write_until_error(opened: Result<unanimo_table::OpenedTable, TableError>) -> TableError {
     let table = match opened {
         Ok(opened) => opened.table,
         Err(error) => return error,

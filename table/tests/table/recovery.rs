@@ -236,7 +236,7 @@ fn a_table_that_lost_a_checkpoint_is_damaged() {
 }
 
 /// Creates and closes a table of more than one segment, with older versions of most pages, and removals.
-fn worn_table(directory: &Path) -> Model {
+fn create_churned_table(directory: &Path) -> Model {
     let table = open(directory).table;
     let mut model = Model::new();
     for number in 0..2400_u32 {
@@ -266,7 +266,7 @@ fn damage(file: &str, cases: usize, corrupt: impl Fn(&File, u64, usize)) -> (usi
     // sled writes a snapshot at each opening. It reads data older than the snapshot only on demand. Newer data is the end of the log, where
     // sled silently drops what it cannot read. So the test damages a table with a snapshot, and one without.
     let young = parent.path().join("young");
-    let model = worn_table(&young);
+    let model = create_churned_table(&young);
     let old = parent.path().join("old");
     copy(&young, &old);
     drop(open(&old));
@@ -314,14 +314,15 @@ fn damage(file: &str, cases: usize, corrupt: impl Fn(&File, u64, usize)) -> (usi
 }
 
 /// A different offset for every case, spread over the whole file.
-fn place(length: u64, case: usize, cases: usize) -> u64 {
+fn damage_offset(length: u64, case: usize, cases: usize) -> u64 {
     length * (2 * case as u64 + 1) / (2 * cases as u64)
 }
 
 #[test]
 fn overwritten_bytes_in_the_database_are_detected() {
     let (aside, intact) = damage("db", 24, |file, length, case| {
-        file.write_all_at(&[0xA5; 8], place(length, case, 24)).unwrap();
+        file.write_all_at(&[0xA5; 8], damage_offset(length, case, 24))
+            .unwrap();
     });
     assert!(aside > 0, "{aside} set aside, {intact} intact");
 }
@@ -329,7 +330,7 @@ fn overwritten_bytes_in_the_database_are_detected() {
 #[test]
 fn lost_blocks_in_the_database_are_detected() {
     let (aside, intact) = damage("db", 16, |file, length, case| {
-        let offset = place(length, case, 16) / 4096 * 4096;
+        let offset = damage_offset(length, case, 16) / 4096 * 4096;
         file.write_all_at(
             &vec![0; (4096 << (case % 8)).min((length - offset) as usize)],
             offset,
@@ -342,7 +343,8 @@ fn lost_blocks_in_the_database_are_detected() {
 #[test]
 fn a_truncated_database_is_detected() {
     let (aside, intact) = damage("db", 16, |file, length, case| {
-        file.set_len(place(length, case, 16) + case as u64 % 3).unwrap();
+        file.set_len(damage_offset(length, case, 16) + case as u64 % 3)
+            .unwrap();
     });
     assert!(aside > 0, "{aside} set aside, {intact} intact");
 }
@@ -352,9 +354,10 @@ fn damage_in_metadata_files_is_detected() {
     for name in ["conf", "snap.", "table.floor"] {
         let (aside, intact) = damage(name, 6, |file, length, case| {
             if case % 2 == 0 {
-                file.write_all_at(&[0xA5], place(length, case, 6)).unwrap();
+                file.write_all_at(&[0xA5], damage_offset(length, case, 6))
+                    .unwrap();
             } else {
-                file.set_len(place(length, case, 6)).unwrap();
+                file.set_len(damage_offset(length, case, 6)).unwrap();
             }
         });
         assert!(aside > 0, "{name}: {aside} set aside, {intact} intact");

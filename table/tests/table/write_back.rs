@@ -55,8 +55,8 @@ fn put(key: impl AsRef<[u8]>, value: impl Into<Vec<u8>>) -> Batch {
 }
 
 /// Blocks until the test drops the other end.
-fn wait(may_go_on: &Mutex<Receiver<()>>) {
-    let waited = may_go_on.lock().unwrap().recv_timeout(DEADLINE);
+fn wait(resumed: &Mutex<Receiver<()>>) {
+    let waited = resumed.lock().unwrap().recv_timeout(DEADLINE);
     assert_eq!(
         waited,
         Err(RecvTimeoutError::Disconnected),
@@ -89,11 +89,11 @@ fn a_value_that_is_soon_overwritten_is_written_once() {
 #[test]
 fn a_memtable_stays_readable_and_blocks_no_caller_while_it_is_written_back() {
     let (sender, entered) = mpsc::channel();
-    let (go_on, may_go_on) = mpsc::channel::<()>();
-    let may_go_on = Mutex::new(may_go_on);
+    let (resume, resumed) = mpsc::channel::<()>();
+    let resumed = Mutex::new(resumed);
     let base = hooked_base(move |_| {
         let _ = sender.send(());
-        wait(&may_go_on);
+        wait(&resumed);
     });
     let (table, mut writer) = WriteBackTable::new(base);
     table.apply(put("a", "1")).unwrap();
@@ -107,7 +107,7 @@ fn a_memtable_stays_readable_and_blocks_no_caller_while_it_is_written_back() {
         table.apply(put("b", "2")).unwrap();
         assert_eq!(table.get(b"a").unwrap(), Some(b"2".to_vec()));
         assert_eq!(table.get(b"b").unwrap(), Some(b"2".to_vec()));
-        drop(go_on);
+        drop(resume);
         assert_eq!(writing.join().unwrap(), WriteBackStep::Written { keys: 1 });
     });
     table.checkpoint().unwrap();
@@ -117,14 +117,14 @@ fn a_memtable_stays_readable_and_blocks_no_caller_while_it_is_written_back() {
 #[test]
 fn a_value_that_changed_during_its_read_is_not_cached() {
     let (sender, entered) = mpsc::channel();
-    let (go_on, may_go_on) = mpsc::channel::<()>();
-    let may_go_on = Mutex::new(may_go_on);
+    let (resume, resumed) = mpsc::channel::<()>();
+    let resumed = Mutex::new(resumed);
     let base = HookedBaseTable {
         inner: MemoryTable::new(),
         before_apply: Box::new(|_| ()),
         after_scan: Box::new(move |_| {
             let _ = sender.send(());
-            wait(&may_go_on);
+            wait(&resumed);
         }),
     };
     let (table, mut writer) = WriteBackTable::new(Arc::new(base));
@@ -137,7 +137,7 @@ fn a_value_that_changed_during_its_read_is_not_cached() {
             table.apply(put(key, "1")).unwrap();
             writer.step();
         }
-        drop(go_on);
+        drop(resume);
         assert_eq!(reading.join().unwrap(), None);
     });
     assert_eq!(table.get(b"a").unwrap(), Some(b"1".to_vec()));
@@ -216,11 +216,11 @@ fn memory_is_bounded_and_further_batches_wait() {
     const BATCH: usize = MAX_VALUE_BYTES;
     const FIT: usize = MAX_BATCH_BYTES / (BATCH + 8);
     let (sender, entered) = mpsc::channel();
-    let (go_on, may_go_on) = mpsc::channel::<()>();
-    let may_go_on = Mutex::new(may_go_on);
+    let (resume, resumed) = mpsc::channel::<()>();
+    let resumed = Mutex::new(resumed);
     let base = hooked_base(move |_| {
         let _ = sender.send(());
-        wait(&may_go_on);
+        wait(&resumed);
     });
     let (table, mut writer) = WriteBackTable::new(base);
     table.apply(put("first", "")).unwrap();
@@ -242,7 +242,7 @@ fn memory_is_bounded_and_further_batches_wait() {
         });
         assert_eq!(applied.iter().take(FIT).count(), FIT);
         let_through.store(true, Ordering::SeqCst);
-        drop(go_on);
+        drop(resume);
         assert_eq!(applied.iter().count(), 2 * FIT);
     });
     // Succeeds only if no memtable has exceeded the limit of a batch, because the base table would refuse it.

@@ -227,7 +227,7 @@ impl Bank {
             return Ok(Preparation::No { reason });
         }
         wait_for_cut(cut).await;
-        let mut longest = None;
+        let mut latest_deadline = None;
         loop {
             // Subscribed before the check, so that no release is missed.
             let hold_released = self.hold_released.notified();
@@ -241,7 +241,7 @@ impl Bank {
                 return Ok(Preparation::Yes { redo });
             }
             let now = Instant::now();
-            let until = (now + AUDIT_TIMEOUT).min(*longest.get_or_insert(now + AUDIT_MAX_WAIT));
+            let until = (now + AUDIT_TIMEOUT).min(*latest_deadline.get_or_insert(now + AUDIT_MAX_WAIT));
             if timeout_at(until, hold_released).await.is_err() {
                 self.release(audit);
                 return Ok(busy("transfers are in flight"));

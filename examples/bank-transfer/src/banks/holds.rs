@@ -208,8 +208,8 @@ impl AccountHolds {
 
     /// Whether the balance stays within its maximum after this credit, whatever the outcome of other transactions.
     fn has_room(&self, balance: Cents, amount: Cents) -> bool {
-        let most = u128::from(balance.get()) + self.promised.r#in + self.applied.out;
-        most + u128::from(amount.get()) <= u128::from(Cents::MAX.get())
+        let worst_case = u128::from(balance.get()) + self.promised.r#in + self.applied.out;
+        worst_case + u128::from(amount.get()) <= u128::from(Cents::MAX.get())
     }
 }
 

@@ -37,8 +37,8 @@ const TRANSFERS_BUSY: &str = "busy: transfers are in flight";
 pub(crate) struct MariaDbBank {
     reservations: Reservations<Accounts>,
     url: String,
-    /// This process's audits that wait for transfers or hold the gate. The gate is a database row that serves as the audit lock. It would
-    /// suffice alone, but transfers would have to poll it.
+    /// This process's audits that wait for transfers or hold the gate. The gate is a database row that serves as the audit lock. The gate
+    /// alone would be correct, but transfers would have to poll it.
     audits: Mutex<AuditLocks>,
     audit_ended: Notify,
 }
@@ -81,8 +81,10 @@ impl MariaDbBank {
         // The server's default may be off.
         connection.query_drop("set autocommit = 1").await?;
         let announce = "update gate set cut_ms = ?, cut_until = now(3) + interval ? microsecond";
-        let lasts = (cut.since(SystemClock.now()) + AUDIT_TIMEOUT).as_micros() as u64;
-        connection.exec_drop(announce, (cut.unix_ms(), lasts)).await?;
+        let duration_us = (cut.since(SystemClock.now()) + AUDIT_TIMEOUT).as_micros() as u64;
+        connection
+            .exec_drop(announce, (cut.unix_ms(), duration_us))
+            .await?;
         connection.disconnect().await
     }
 
@@ -211,7 +213,7 @@ impl Reservation for Accounts {
             BankRequest::Move(operation) => hold(sql, operation).await,
             BankRequest::Check { account, at_least } => match available(sql, account).await? {
                 Some(available) if available >= at_least => Ok(Vote::ReadOnly),
-                _ => refused(sql, account, at_least).await,
+                _ => refuse(sql, account, at_least).await,
             },
             BankRequest::Audit { .. } => audit(sql).await,
         }
@@ -265,13 +267,13 @@ async fn hold(sql: &mut Sql, operation: Operation) -> Result<Vote, BoxError> {
         let values = params! { "cents" => amount.get(), "account" => account.to_string() };
         sql.exec_drop(hold, values).await?;
         if sql.affected_rows() == 0 {
-            return refused(sql, account, amount).await;
+            return refuse(sql, account, amount).await;
         }
     }
     if let Some(account) = operation.credited()
         && available(sql, account).await?.is_none()
     {
-        return refused(sql, account, amount).await;
+        return refuse(sql, account, amount).await;
     }
     let transaction = sql.transaction().to_string();
     sql.exec_drop("insert into transfers values (?)", (transaction,))
@@ -319,7 +321,7 @@ fn changes(operation: Operation) -> Vec<(AccountId, i64, i64)> {
     changes
 }
 
-async fn refused(sql: &mut Sql, account: AccountId, needed: Cents) -> Result<Vote, BoxError> {
+async fn refuse(sql: &mut Sql, account: AccountId, needed: Cents) -> Result<Vote, BoxError> {
     let refusal = match available(sql, account).await? {
         None => Refusal::UnknownAccount { account },
         Some(available) => Refusal::InsufficientFunds {

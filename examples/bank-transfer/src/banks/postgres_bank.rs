@@ -28,8 +28,8 @@ const RETRY_EVERY: Duration = Duration::from_millis(100);
 /// A bank whose accounts are in PostgreSQL.
 pub(crate) struct PostgresBank {
     postgres: Postgres,
-    /// Audits that wait for the table's lock or hold it. The table's lock alone would be correct, but most audits would then deadlock with
-    /// a transfer that is prepared here and waits for the audit at the other bank.
+    /// Audits that hold or wait for the table lock. That lock alone is correct, but most audits would deadlock across banks: the audit
+    /// waits here for a prepared transfer, which waits for the audit at the other bank.
     audits: Mutex<AuditLocks>,
     audit_ended: Notify,
 }
@@ -199,7 +199,7 @@ async fn move_money(sql: &Sql, operation: Operation) -> Result<Vote, BoxError> {
                       from pg_advisory_xact_lock(hashtextextended($1, 0)) \
                       where account = $1 and balance_cents + $2 >= 0";
         if sql.execute(update, &[&account.to_string(), &change]).await? == 0 {
-            return refused(sql, account, operation.amount()).await;
+            return refuse(sql, account, operation.amount()).await;
         }
     }
     let [debited, credited] = [debited, credited].map(|account| account.map(|account| account.to_string()));
@@ -216,7 +216,7 @@ async fn move_money(sql: &Sql, operation: Operation) -> Result<Vote, BoxError> {
 async fn check(sql: &Sql, account: AccountId, at_least: Cents) -> Result<Vote, BoxError> {
     match balance(sql, account).await? {
         Some(balance) if balance >= at_least => Ok(Vote::Yes),
-        _ => refused(sql, account, at_least).await,
+        _ => refuse(sql, account, at_least).await,
     }
 }
 
@@ -230,7 +230,7 @@ async fn audit(sql: &Sql) -> Result<Vote, BoxError> {
     Ok(Vote::Yes)
 }
 
-async fn refused(sql: &Sql, account: AccountId, needed: Cents) -> Result<Vote, BoxError> {
+async fn refuse(sql: &Sql, account: AccountId, needed: Cents) -> Result<Vote, BoxError> {
     let refusal = match balance(sql, account).await? {
         None => Refusal::UnknownAccount { account },
         Some(available) => Refusal::InsufficientFunds {

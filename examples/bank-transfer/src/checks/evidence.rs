@@ -97,7 +97,7 @@ pub(crate) async fn collect(
         .collect();
     let mut evidence = Evidence {
         opening: BankName::ALL.into_iter().flat_map(opening_balances).collect(),
-        recorded: recorded(client, all).await?,
+        recorded: query_decisions(client, all).await?,
         submitted,
         audits,
         ..Evidence::default()
@@ -107,9 +107,9 @@ pub(crate) async fn collect(
             // Reads the database directly, not through the bank's program.
             Some(database) => database.read().await?,
             None => Tables {
-                accounts: accounts(observer, bank).await?,
-                ledger: ledger(observer, bank).await?,
-                sums: sums(observer, bank).await?,
+                accounts: query_accounts(observer, bank).await?,
+                ledger: query_ledger(observer, bank).await?,
+                sums: query_sums(observer, bank).await?,
                 ..Tables::default()
             },
         };
@@ -127,7 +127,7 @@ pub(crate) async fn collect(
     Ok(evidence)
 }
 
-async fn recorded(
+async fn query_decisions(
     client: &Client,
     transactions: Vec<TransactionId>,
 ) -> Result<BTreeMap<TransactionId, Decision>, EvidenceError> {
@@ -143,7 +143,10 @@ async fn recorded(
         .await
 }
 
-async fn accounts(observer: &Observer, bank: BankName) -> Result<BTreeMap<AccountId, Cents>, EvidenceError> {
+async fn query_accounts(
+    observer: &Observer,
+    bank: BankName,
+) -> Result<BTreeMap<AccountId, Cents>, EvidenceError> {
     let mut client = observer.bank(bank);
     let mut accounts = BTreeMap::new();
     let mut after = String::new();
@@ -166,7 +169,7 @@ async fn accounts(observer: &Observer, bank: BankName) -> Result<BTreeMap<Accoun
     }
 }
 
-async fn ledger(
+async fn query_ledger(
     observer: &Observer,
     bank: BankName,
 ) -> Result<BTreeMap<TransactionId, Operation>, EvidenceError> {
@@ -199,7 +202,10 @@ async fn ledger(
     }
 }
 
-async fn sums(observer: &Observer, bank: BankName) -> Result<BTreeMap<TransactionId, u64>, EvidenceError> {
+async fn query_sums(
+    observer: &Observer,
+    bank: BankName,
+) -> Result<BTreeMap<TransactionId, u64>, EvidenceError> {
     let mut client = observer.bank(bank);
     let mut sums = BTreeMap::new();
     let mut after = String::new();
@@ -253,9 +259,9 @@ pub(crate) async fn read_folders(bank: BankName, folders: Vec<PathBuf>) -> Resul
 pub(crate) fn early_promises(
     files: &BTreeMap<BankName, BankFiles>,
 ) -> BTreeMap<BankName, BTreeMap<TransactionId, Timestamp>> {
-    let promises = files.iter();
-    promises
-        .map(|(&bank, promises)| (bank, promises.before_decisions(files.values())))
+    let banks = files.iter();
+    banks
+        .map(|(&bank, bank_files)| (bank, bank_files.before_decisions(files.values())))
         .collect()
 }
 

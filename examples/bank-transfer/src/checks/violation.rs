@@ -94,7 +94,7 @@ pub enum Violation {
         found: Operation,
     },
     /// A balance does not match the ledger.
-    #[error("balance differs: {account} has {actual} cents, but its ledger makes it {expected} cents")]
+    #[error("balance differs: {account} has {actual} cents, but its ledger implies {expected} cents")]
     BalanceDiffers {
         /// The account whose balance and ledger disagree.
         account: AccountId,

@@ -89,7 +89,7 @@ impl Addresses {
         let addresses = Role::all()
             .chain(further)
             .zip(0..)
-            .map(|(role, place)| (role, ports.address(place)));
+            .map(|(role, index)| (role, ports.address(index)));
         Self {
             addresses: addresses.collect(),
         }
@@ -194,9 +194,9 @@ impl Programs {
             Role::Coordinator(_) => &self.other_coordinator,
             Role::Bank(_) | Role::AdditionalBankProcess(..) => &self.other_bank,
         };
-        let place = Role::all().position(|other| other == role).unwrap_or_default();
+        let index = Role::all().position(|other| other == role).unwrap_or_default();
         match other {
-            Some(other) if (place + start) % 2 == 1 => other.clone(),
+            Some(other) if (index + start) % 2 == 1 => other.clone(),
             Some(_) | None => self.this.clone(),
         }
     }
@@ -274,8 +274,8 @@ impl Cluster {
 
     /// Where a process serves its metrics, as `host:port`.
     pub fn metrics_of(&self, role: Role) -> Option<String> {
-        let place = self.addresses.roles().position(|other| other == role)?;
-        Some(self.metrics.as_ref()?.address(u16::try_from(place).ok()?))
+        let index = self.addresses.roles().position(|other| other == role)?;
+        Some(self.metrics.as_ref()?.address(u16::try_from(index).ok()?))
     }
 
     /// The process id, unless the process was killed and not restarted.

@@ -83,9 +83,9 @@ impl Observer {
         std::pin::pin!(leading).next().await
     }
 
-    /// The time from `since` until a leader accepts transactions. None if the timeout `longest` passes first.
-    pub async fn until_leader(&self, since: Instant, longest: Duration) -> Option<Duration> {
-        while since.elapsed() < longest {
+    /// The time from `since` until a leader accepts transactions. None if that takes longer than `limit`.
+    pub async fn until_leader(&self, since: Instant, limit: Duration) -> Option<Duration> {
+        while since.elapsed() < limit {
             if self.leader().await.is_some() {
                 return Some(since.elapsed());
             }

@@ -52,8 +52,8 @@ pub enum Extent {
 }
 
 impl Extent {
-    /// Progress in percent. A load that counts transfers rounds up to just below the percentage that the next transfer will reach, so that
-    /// with few transfers a fault comes early rather than never.
+    /// Progress in percent. A count of transfers is rounded up, so that even in a short load every fault is due
+    /// before the last transfer ends.
     pub(crate) fn percent(self, finished: usize, elapsed: Duration) -> u128 {
         match self {
             Self::Transfers(all) => ((finished as u128 + 1) * 100 - 1) / (all.max(1) as u128),

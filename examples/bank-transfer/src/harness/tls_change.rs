@@ -186,14 +186,14 @@ impl ChangeUnderLoad<'_> {
             Ok(())
         };
         cluster.wait_until_ready(TIMEOUT, serving).await?;
-        let enough = progress.now().finished + TRANSFERS;
+        let target = progress.now().finished + TRANSFERS;
         let finished = async || {
             let reached = progress.now();
             // A transfer with an unknown outcome ends the load early. That is no error here, because the report shows it.
-            match reached.finished >= enough || reached.over {
+            match reached.finished >= target || reached.over {
                 true => Ok(()),
                 false => Err(format!(
-                    "{} transfers finished, expected at least {enough}",
+                    "{} transfers finished, expected at least {target}",
                     reached.finished
                 )),
             }
@@ -240,19 +240,19 @@ fn append(from: &Path, to: &Path) -> Result<(), TlsChangeError> {
         let mut file = fs::OpenOptions::new().append(true).open(to)?;
         file.write_all(&fs::read(from)?)
     };
-    appended().map_err(|source| replacing(to, source))
+    appended().map_err(|source| replace_error(to, source))
 }
 
 fn copy(files: &[&str], from: &Path, to: &Path) -> Result<(), TlsChangeError> {
-    fs::create_dir_all(to).map_err(|source| replacing(to, source))?;
+    fs::create_dir_all(to).map_err(|source| replace_error(to, source))?;
     for file in files {
         let (from, to) = (from.join(file), to.join(file));
-        fs::copy(from, &to).map_err(|source| replacing(&to, source))?;
+        fs::copy(from, &to).map_err(|source| replace_error(&to, source))?;
     }
     Ok(())
 }
 
-fn replacing(path: &Path, source: io::Error) -> TlsChangeError {
+fn replace_error(path: &Path, source: io::Error) -> TlsChangeError {
     let path = path.to_owned();
     TlsChangeError::Replace { path, source }
 }

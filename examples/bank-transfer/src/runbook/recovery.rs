@@ -55,7 +55,7 @@ impl Drill<'_> {
         self.run_remote(&["status", &any], 1, &["no node answers"])
             .await?;
 
-        let (first, places) = self.configure_successor().await?;
+        let (first, spare_addresses) = self.configure_successor().await?;
         let config = self.deployment.config(first);
         self.run_local(
             &["restore", &file, "--config", &config],
@@ -65,7 +65,7 @@ impl Drill<'_> {
         .await?;
         self.deployment.start_node(first, release)?;
         self.traffic = Traffic::start(self.deployment.client()?, progress, SEED);
-        self.complete_successor(places, release, lost_at).await?;
+        self.complete_successor(spare_addresses, release, lost_at).await?;
         Ok(load)
     }
 
@@ -86,7 +86,7 @@ impl Drill<'_> {
         self.deployment.stop(Role::Coordinator(last)).await?;
 
         let from = self.deployment.config(last);
-        let (first, places) = self.configure_successor().await?;
+        let (first, spare_addresses) = self.configure_successor().await?;
         let config = self.deployment.config(first);
         let recover: [&str; 5] = ["recover", "--from", &from, "--config", &config];
         let refused = ["Nothing was written", "repeat the command with --accept-loss"];
@@ -95,7 +95,7 @@ impl Drill<'_> {
         self.run_local(&accepted, 0, &[&cluster_created_message(first)])
             .await?;
         self.deployment.start_node(first, release)?;
-        self.complete_successor(places, release, lost_at).await
+        self.complete_successor(spare_addresses, release, lost_at).await
     }
 
     /// Kills these nodes, deletes their data, and returns the time of the kill.
@@ -110,20 +110,20 @@ impl Drill<'_> {
     /// Configures the first node of the successor cluster, at an address that the banks know. Returns the node's id, and the addresses for
     /// the other nodes.
     async fn configure_successor(&mut self) -> Result<(u64, Vec<String>), Problem> {
-        let mut places = self.deployment.addresses();
+        let mut addresses = self.deployment.addresses();
         for node in self.deployment.nodes() {
             self.deployment.forget(node);
         }
-        let first = self.deployment.new_node(places.swap_remove(0));
+        let first = self.deployment.new_node(addresses.swap_remove(0));
         self.certify(first).await?;
         self.deployment.configure(first, false)?;
-        Ok((first, places))
+        Ok((first, addresses))
     }
 
     /// Waits until the banks have registered with the new cluster, and adds the other nodes.
     async fn complete_successor(
         &mut self,
-        places: Vec<String>,
+        spare_addresses: Vec<String>,
         release: &Release,
         lost_at: Instant,
     ) -> Result<(), Problem> {
@@ -138,7 +138,7 @@ impl Drill<'_> {
             self.deployment.until(followed).await?;
         }
         self.injected.without_leader.push(lost_at.elapsed());
-        for address in places {
+        for address in spare_addresses {
             self.add_node(address, release).await?;
         }
         let client = self.deployment.client()?;

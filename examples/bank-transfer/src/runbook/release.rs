@@ -37,9 +37,9 @@ impl Release {
 
     /// The version and the commit, as `unanimo upgrade status` shows them.
     pub(super) async fn version(&self) -> Result<String, String> {
-        let said = run(&self.unanimo(), &["--version"])
+        let output = run(&self.unanimo(), &["--version"])
             .await?
             .check(0, &["unanimo "])?;
-        Ok(said.replacen("unanimo ", "version ", 1).trim().to_owned())
+        Ok(output.replacen("unanimo ", "version ", 1).trim().to_owned())
     }
 }

@@ -72,8 +72,8 @@ impl Traffic {
     /// Waits until some more transfers have finished.
     pub(super) async fn wait_for_transfers(&mut self) -> Result<(), Problem> {
         let mut reached = self.progress.subscribe();
-        let enough = self.progress.now().finished + TRANSFERS;
-        let finished = reached.wait_for(|reached| reached.over || reached.finished >= enough);
+        let target = self.progress.now().finished + TRANSFERS;
+        let finished = reached.wait_for(|reached| reached.over || reached.finished >= target);
         let is_over = match timeout(TIMEOUT, finished).await {
             Ok(Ok(reached)) => reached.over,
             Ok(Err(_)) => unreachable!("progress channel closed during the load"),

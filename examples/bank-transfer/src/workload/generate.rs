@@ -29,7 +29,7 @@ pub fn generate(transfers: usize, seed: u64) -> Vec<Transfer> {
 #[derive(Debug)]
 pub struct Generator {
     random: StdRng,
-    place: u64,
+    index: u64,
 }
 
 impl Generator {
@@ -37,7 +37,7 @@ impl Generator {
     pub fn new(seed: u64) -> Self {
         Self {
             random: StdRng::seed_from_u64(seed),
-            place: 0,
+            index: 0,
         }
     }
 }
@@ -46,8 +46,8 @@ impl Iterator for Generator {
     type Item = Transfer;
 
     fn next(&mut self) -> Option<Transfer> {
-        let made = transfer(self.place, &mut self.random);
-        self.place += 1;
+        let made = transfer(self.index, &mut self.random);
+        self.index += 1;
         Some(made)
     }
 }
@@ -68,7 +68,7 @@ pub fn write(transfers: &[Transfer], mut output: impl Write) -> io::Result<()> {
     output.flush()
 }
 
-fn transfer(place: u64, random: &mut StdRng) -> Transfer {
+fn transfer(index: u64, random: &mut StdRng) -> Transfer {
     let from_bank = if random.random_bool(0.5) {
         BankName::North
     } else {
@@ -102,18 +102,18 @@ fn transfer(place: u64, random: &mut StdRng) -> Transfer {
     };
     // The header is row 1.
     Transfer {
-        row: place + 2,
+        row: index + 2,
         from,
         to,
         amount,
-        key: format!("t-{:06}", place + 1),
+        key: format!("t-{:06}", index + 1),
     }
 }
 
 /// An open account; low numbers are more frequent.
 fn busy_account(bank: BankName, random: &mut StdRng) -> AccountId {
-    let place = random.random_range(0.0..1.0_f64).powi(2);
-    AccountId::new(bank, (place * f64::from(ACCOUNTS_PER_BANK)) as u32)
+    let fraction = random.random_range(0.0..1.0_f64).powi(2);
+    AccountId::new(bank, (fraction * f64::from(ACCOUNTS_PER_BANK)) as u32)
 }
 
 /// An account that was never opened.

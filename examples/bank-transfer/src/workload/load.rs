@@ -187,7 +187,7 @@ impl Initiator {
                 self.stopped.store(true, Ordering::Relaxed);
             }
             answers.push((submitted, started.elapsed()));
-            self.progress.finished_one();
+            self.progress.count_finished();
         }
         answers
     }

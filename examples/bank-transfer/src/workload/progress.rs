@@ -52,13 +52,11 @@ impl Progress {
         }
     }
 
-    /// Counts a finished transfer.
-    pub(crate) fn finished_one(&self) {
+    pub(crate) fn count_finished(&self) {
         self.reached.send_modify(|reached| reached.finished += 1);
         self.bar.inc(1);
     }
 
-    /// Marks the load as ended.
     pub(crate) fn mark_ended(&self) {
         self.reached.send_modify(|reached| reached.over = true);
     }

@@ -173,8 +173,8 @@ fn applied_twice() {
     assert_found(
         &found,
         &[
-            "balance differs: north-000001 has 70 cents, but its ledger makes it 80 cents",
-            "balance differs: south-000001 has 120 cents, but its ledger makes it 110 cents",
+            "balance differs: north-000001 has 70 cents, but its ledger implies 80 cents",
+            "balance differs: south-000001 has 120 cents, but its ledger implies 110 cents",
         ],
     );
 }

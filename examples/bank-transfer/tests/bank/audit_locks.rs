@@ -29,7 +29,7 @@ fn start(bank: &Bank, number: usize, asked: BankRequest) -> PrepareFuture {
     Box::pin(async move { bank.prepare(tx(number), asked.encode()).await })
 }
 
-fn now(preparing: &mut PrepareFuture) -> Option<Preparation> {
+fn poll_once(preparing: &mut PrepareFuture) -> Option<Preparation> {
     preparing.as_mut().now_or_never().map(Result::unwrap)
 }
 
@@ -51,7 +51,7 @@ fn refusal(answer: Preparation) -> String {
 fn an_audit_of_an_idle_bank_does_not_wait() {
     let mut world = World::new([100, 20, 3]);
     let mut audit = start_audit(&world.bank, 1);
-    assert_eq!(now(&mut audit), Some(yes_with_sum(123)));
+    assert_eq!(poll_once(&mut audit), Some(yes_with_sum(123)));
     let commit = world.bank.clone();
     let mut committing = Box::pin(async move {
         let redo = Redo::Audited { total: 123 }.encode();
@@ -70,7 +70,7 @@ fn an_audit_of_an_idle_bank_does_not_wait() {
 #[test]
 fn an_audit_whose_sum_overflows_is_refused_and_holds_no_lock() {
     let mut world = World::new([Cents::MAX.get(); 3]);
-    let reason = refusal(now(&mut start_audit(&world.bank, 1)).unwrap());
+    let reason = refusal(poll_once(&mut start_audit(&world.bank, 1)).unwrap());
     assert!(reason.starts_with("total balance overflows 64 bits"), "{reason}");
     assert_eq!(world.prepare(2, debit(0, 1)), None);
 }
@@ -80,23 +80,23 @@ async fn an_audit_waits_for_prepared_transfers_and_blocks_later_ones() {
     let mut world = World::new([100, 0, 0]);
     assert_eq!(world.prepare(1, debit(0, 30)), None);
     let mut audit = start_audit(&world.bank, 2);
-    assert_eq!(now(&mut audit), None, "a transfer is prepared");
+    assert_eq!(poll_once(&mut audit), None, "a transfer is prepared");
     let mut later = start(&world.bank, 3, BankRequest::Move(debit(0, 1)));
-    assert_eq!(now(&mut later), None, "an audit is announced");
+    assert_eq!(poll_once(&mut later), None, "an audit is announced");
     for (waiting, holder) in [(2, 1), (3, 2)] {
         let holders = world.bank.lock_holders(tx(waiting)).await.unwrap();
         assert_eq!(holders, [LockHolder::Transaction(tx(holder))]);
     }
     drop(world.start_commit(1, debit(0, 30)));
     assert_eq!(
-        now(&mut audit),
+        poll_once(&mut audit),
         Some(yes_with_sum(70)),
         "the audit reads an applied commit before it is durable"
     );
-    assert_eq!(now(&mut later), None, "the audit is not decided");
+    assert_eq!(poll_once(&mut later), None, "the audit is not decided");
     world.bank.abort(tx(2), None).await.unwrap();
     assert_eq!(
-        now(&mut later),
+        poll_once(&mut later),
         Some(Preparation::Yes {
             redo: debit(0, 1).encode()
         })
@@ -111,14 +111,24 @@ async fn an_audit_waits_for_prepared_transfers_and_blocks_later_ones() {
 #[tokio::test(start_paused = true)]
 async fn audits_share_the_lock() {
     let world = World::new([100, 0, 0]);
-    assert_eq!(now(&mut start_audit(&world.bank, 1)), Some(yes_with_sum(100)));
-    assert_eq!(now(&mut start_audit(&world.bank, 2)), Some(yes_with_sum(100)));
+    assert_eq!(
+        poll_once(&mut start_audit(&world.bank, 1)),
+        Some(yes_with_sum(100))
+    );
+    assert_eq!(
+        poll_once(&mut start_audit(&world.bank, 2)),
+        Some(yes_with_sum(100))
+    );
     let mut transfer = start(&world.bank, 3, BankRequest::Move(debit(0, 1)));
-    assert_eq!(now(&mut transfer), None);
+    assert_eq!(poll_once(&mut transfer), None);
     world.abort(1);
-    assert_eq!(now(&mut transfer), None, "the second audit still holds the lock");
+    assert_eq!(
+        poll_once(&mut transfer),
+        None,
+        "the second audit still holds the lock"
+    );
     world.abort(2);
-    assert!(now(&mut transfer).is_some());
+    assert!(poll_once(&mut transfer).is_some());
 }
 
 #[tokio::test(start_paused = true)]
@@ -127,11 +137,14 @@ async fn an_audit_blocked_by_a_stalled_transfer_votes_no() {
     assert_eq!(world.prepare(1, debit(0, 30)), None);
     let mut audit = start_audit(&world.bank, 2);
     let mut later = start(&world.bank, 3, BankRequest::Move(debit(0, 1)));
-    assert_eq!((now(&mut audit), now(&mut later)), (None, None));
+    assert_eq!((poll_once(&mut audit), poll_once(&mut later)), (None, None));
     let started = Instant::now();
     assert_eq!(refusal(audit.await.unwrap()), "busy: transfers are in flight");
     assert!(started.elapsed() < Duration::from_secs(1));
-    assert!(now(&mut later).is_some(), "the refused audit blocks no transfer");
+    assert!(
+        poll_once(&mut later).is_some(),
+        "the refused audit blocks no transfer"
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -165,7 +178,10 @@ async fn an_audit_waits_while_transfers_end_up_to_its_timeout() {
 #[tokio::test(start_paused = true)]
 async fn a_transfer_waits_for_an_audit_up_to_its_timeout() {
     let world = World::new([100, 0, 0]);
-    assert_eq!(now(&mut start_audit(&world.bank, 1)), Some(yes_with_sum(100)));
+    assert_eq!(
+        poll_once(&mut start_audit(&world.bank, 1)),
+        Some(yes_with_sum(100))
+    );
     let started = Instant::now();
     let transfer = start(&world.bank, 2, BankRequest::Move(debit(0, 1)));
     assert_eq!(refusal(transfer.await.unwrap()), "busy: an audit holds the lock");
@@ -182,16 +198,20 @@ async fn transfers_begun_before_the_cut_still_pass() {
     let cut = tx(5).timestamp();
     assert_eq!(world.prepare(1, debit(0, 30)), None);
     let mut audit = start(&world.bank, 6, BankRequest::Audit { cut });
-    assert_eq!(now(&mut audit), None);
+    assert_eq!(poll_once(&mut audit), None);
     assert_eq!(world.prepare(4, debit(0, 1)), None, "begun before the cut");
     let mut at_cut = start(&world.bank, 5, BankRequest::Move(debit(0, 1)));
-    assert_eq!(now(&mut at_cut), None, "begun at the cut");
+    assert_eq!(poll_once(&mut at_cut), None, "begun at the cut");
     world.abort(1);
-    assert_eq!(now(&mut audit), None, "the other early transfer is prepared");
+    assert_eq!(
+        poll_once(&mut audit),
+        None,
+        "the other early transfer is prepared"
+    );
     world.abort(4);
-    assert_eq!(now(&mut audit), Some(yes_with_sum(100)));
+    assert_eq!(poll_once(&mut audit), Some(yes_with_sum(100)));
     let mut early = start(&world.bank, 3, BankRequest::Move(debit(0, 1)));
-    assert_eq!(now(&mut early), None, "the audit has the lock");
+    assert_eq!(poll_once(&mut early), None, "the audit has the lock");
 }
 
 #[tokio::test(start_paused = true)]
@@ -199,18 +219,18 @@ async fn a_far_future_cut_and_too_many_audits_are_refused() {
     let mut world = World::new([100, 0, 0]);
     let far = Timestamp::from_unix_ms(u64::MAX / 2);
     let mut audit = start(&world.bank, 1, BankRequest::Audit { cut: far });
-    let reason = refusal(now(&mut audit).unwrap());
+    let reason = refusal(poll_once(&mut audit).unwrap());
     assert!(reason.starts_with("malformed operation: the cut is"), "{reason}");
     assert_eq!(world.prepare(2, debit(0, 1)), None, "a refused audit has no lock");
     world.abort(2);
     for number in 10..18 {
         assert_eq!(
-            now(&mut start_audit(&world.bank, number)),
+            poll_once(&mut start_audit(&world.bank, number)),
             Some(yes_with_sum(100))
         );
     }
     assert_eq!(
-        refusal(now(&mut start_audit(&world.bank, 18)).unwrap()),
+        refusal(poll_once(&mut start_audit(&world.bank, 18)).unwrap()),
         "busy: too many concurrent audits"
     );
 }
@@ -218,16 +238,22 @@ async fn a_far_future_cut_and_too_many_audits_are_refused() {
 #[tokio::test(start_paused = true)]
 async fn the_lock_is_restored_after_a_restart_and_held_until_the_decision() {
     let world = World::new([100, 0, 0]);
-    assert_eq!(now(&mut start_audit(&world.bank, 1)), Some(yes_with_sum(100)));
+    assert_eq!(
+        poll_once(&mut start_audit(&world.bank, 1)),
+        Some(yes_with_sum(100))
+    );
     let mut world = world.crash(0);
     let redo = Redo::Audited { total: 100 }.encode();
     world.bank.restore(tx(1), redo.clone()).await.unwrap();
     let mut transfer = start(&world.bank, 2, BankRequest::Move(debit(0, 1)));
-    assert_eq!(now(&mut transfer), None);
+    assert_eq!(poll_once(&mut transfer), None);
     let bank = world.bank.clone();
     let mut committing = Box::pin(async move { bank.commit(tx(1), redo).await });
     assert!(committing.as_mut().now_or_never().is_none());
-    assert!(now(&mut transfer).is_some(), "the decision releases the lock");
+    assert!(
+        poll_once(&mut transfer).is_some(),
+        "the decision releases the lock"
+    );
     world.checkpoint();
     committing.await.unwrap();
     // Restores the audit again although it is already applied, as after a crash between the commit and its journal record.
@@ -246,7 +272,10 @@ async fn a_commit_lost_in_a_crash_is_redone_under_the_lock() {
     let mut world = World::new([100, 0, 0]);
     assert_eq!(world.prepare(1, debit(0, 30)), None);
     drop(world.start_commit(1, debit(0, 30)));
-    assert_eq!(now(&mut start_audit(&world.bank, 2)), Some(yes_with_sum(70)));
+    assert_eq!(
+        poll_once(&mut start_audit(&world.bank, 2)),
+        Some(yes_with_sum(70))
+    );
     let mut world = world.crash(0);
     world.restore(1, debit(0, 30));
     world
@@ -269,10 +298,10 @@ async fn an_audit_of_two_banks_never_sees_half_a_transfer() {
     );
     let (mut audit_here, mut audit_there) = (start_audit(&here.bank, 2), start_audit(&there.bank, 2));
     drop(here.start_commit(1, debit(0, 30)));
-    assert_eq!(now(&mut audit_here), Some(yes_with_sum(70)));
-    assert_eq!(now(&mut audit_there), None, "the other half is not applied");
+    assert_eq!(poll_once(&mut audit_here), Some(yes_with_sum(70)));
+    assert_eq!(poll_once(&mut audit_there), None, "the other half is not applied");
     drop(there.start_commit(1, credit(0, 30)));
-    assert_eq!(now(&mut audit_there), Some(yes_with_sum(130)));
+    assert_eq!(poll_once(&mut audit_there), Some(yes_with_sum(130)));
 }
 
 #[tokio::test(start_paused = true)]
@@ -283,11 +312,11 @@ async fn a_check_only_reads() {
         at_least: cents(at_least),
     };
     assert_eq!(
-        now(&mut start(&world.bank, 1, check(100))),
+        poll_once(&mut start(&world.bank, 1, check(100))),
         Some(Preparation::ReadOnly)
     );
     assert_eq!(world.prepare(2, debit(0, 100)), None, "a check holds nothing");
-    let reason = refusal(now(&mut start(&world.bank, 3, check(1))).unwrap());
+    let reason = refusal(poll_once(&mut start(&world.bank, 3, check(1))).unwrap());
     assert!(
         reason.starts_with("insufficient funds: north-000001 has 0.00 available"),
         "{reason}"
@@ -297,12 +326,15 @@ async fn a_check_only_reads() {
         account: id("south-000001"),
         at_least: cents(1),
     };
-    let reason = refusal(now(&mut start(&world.bank, 4, elsewhere)).unwrap());
+    let reason = refusal(poll_once(&mut start(&world.bank, 4, elsewhere)).unwrap());
     assert_eq!(reason, "unknown account: south-000001");
     // An audit neither waits for a check nor blocks it.
-    assert_eq!(now(&mut start_audit(&world.bank, 5)), Some(yes_with_sum(100)));
     assert_eq!(
-        now(&mut start(&world.bank, 6, check(100))),
+        poll_once(&mut start_audit(&world.bank, 5)),
+        Some(yes_with_sum(100))
+    );
+    assert_eq!(
+        poll_once(&mut start(&world.bank, 6, check(100))),
         Some(Preparation::ReadOnly)
     );
 }

@@ -64,7 +64,6 @@ impl Journal {
         (!from.is_empty()).then(|| *from.keys().nth(which % from.len()).unwrap())
     }
 
-    /// Records acknowledgements.
     fn record_acknowledgements(&mut self) {
         for (number, (operation, mut waiting)) in std::mem::take(&mut self.committing) {
             match waiting
@@ -153,9 +152,9 @@ proptest! {
         let mut expected = opening.map(i128::from);
         for operation in journal.acknowledged.values() {
             let amount = i128::from(operation.amount().get());
-            for (place, account) in ACCOUNTS.into_iter().map(id).enumerate() {
-                expected[place] -= if operation.debited() == Some(account) { amount } else { 0 };
-                expected[place] += if operation.credited() == Some(account) { amount } else { 0 };
+            for (index, account) in ACCOUNTS.into_iter().map(id).enumerate() {
+                expected[index] -= if operation.debited() == Some(account) { amount } else { 0 };
+                expected[index] += if operation.credited() == Some(account) { amount } else { 0 };
             }
         }
         let balances: Vec<i128> = world.balances().into_iter().map(i128::from).collect();
@@ -163,9 +162,9 @@ proptest! {
         let ledger: BTreeSet<TransactionId> = world.ledger().into_iter().collect();
         prop_assert_eq!(ledger, journal.acknowledged.keys().map(|&number| tx(number)).collect());
         // No holds remain.
-        for (place, balance) in world.balances().into_iter().enumerate() {
+        for (index, balance) in world.balances().into_iter().enumerate() {
             if balance > 0 {
-                prop_assert_eq!(world.prepare(10_000 + place, debit(place, balance)), None);
+                prop_assert_eq!(world.prepare(10_000 + index, debit(index, balance)), None);
             }
         }
     }

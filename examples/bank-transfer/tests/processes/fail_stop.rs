@@ -53,8 +53,8 @@ async fn a_bank_exits_and_recovers(call: &str) {
     );
     let log = cluster.log_tails();
     // Either the participant's journal or the bank's accounts may fail first.
-    for said in ["the participant stopped: its", "failed", "Input/output error"] {
-        assert!(log.contains(said), "{said}: {log}");
+    for expected in ["the participant stopped: its", "failed", "Input/output error"] {
+        assert!(log.contains(expected), "{expected}: {log}");
     }
     // A failed write or sync must not be retried: the kernel may have dropped the dirty pages, and would then report success.
     let mut failed = failing.failed_files();
@@ -135,10 +135,10 @@ async fn bank(address: &str) -> BankClient<tonic::transport::Channel> {
     .await
 }
 
-pub(crate) async fn eventually<T>(what: &str, mut happened: impl AsyncFnMut() -> Option<T>) -> T {
+pub(crate) async fn eventually<T>(what: &str, mut poll: impl AsyncFnMut() -> Option<T>) -> T {
     let deadline = Instant::now() + TIMEOUT;
     loop {
-        if let Some(value) = happened().await {
+        if let Some(value) = poll().await {
             return value;
         }
         assert!(Instant::now() < deadline, "timed out waiting for {what}");

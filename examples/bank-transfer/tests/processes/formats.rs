@@ -24,7 +24,7 @@ const TOTAL_CENTS: u64 = 4_000_000;
 const FIRST: (&str, &str) = ("01a29b82-7604-7c5d-bc5b-d8e3707fb902", "invoice 4711");
 
 /// The bank's total balance and number of ledger entries, once no branch is in flight or in doubt.
-async fn settled(address: &str) -> (u64, u64) {
+async fn totals_at_rest(address: &str) -> (u64, u64) {
     let deadline = Instant::now() + TIMEOUT;
     loop {
         assert!(Instant::now() < deadline, "{address}: branches stay in doubt");
@@ -45,7 +45,7 @@ async fn settled(address: &str) -> (u64, u64) {
 }
 
 /// Runs a node on this folder.
-fn coordinator(address: &str, data: &Path) {
+fn start_coordinator(address: &str, data: &Path) {
     // This is the only node of its cluster. The archived Raft log has the node's old address, which the node updates.
     let text = format!(
         "cluster = \"{CLUSTER}\"\nnode = 1\nlisten = \"{address}\"\ndata = \"{}\"\n[limits]\nvoting_timeout_ms = 60000\n\
@@ -71,10 +71,10 @@ async fn assert_opens_without_loss(format: u32) {
     assert!(unpacked.unwrap().success());
     let ports = PortBlock::claim().unwrap();
     let node = ports.address(0);
-    coordinator(&node, &folder.path().join("coordinator"));
+    start_coordinator(&node, &folder.path().join("coordinator"));
     let mut banks = Vec::new();
-    for (name, place) in BankName::ALL.into_iter().zip(1..) {
-        let listen = ports.address(place);
+    for (name, index) in BankName::ALL.into_iter().zip(1..) {
+        let listen = ports.address(index);
         banks.push(listen.clone());
         let config = BankConfig {
             name,
@@ -95,7 +95,7 @@ async fn assert_opens_without_loss(format: u32) {
     let totals = async || {
         let (mut cents, mut entries) = (0, 0);
         for bank in &banks {
-            let (more_cents, more_entries) = settled(bank).await;
+            let (more_cents, more_entries) = totals_at_rest(bank).await;
             (cents, entries) = (cents + more_cents, entries + more_entries);
         }
         (cents, entries)

@@ -27,9 +27,9 @@ const RUNBOOK: &str = include_str!("../../../../docs/operations/runbook.md");
 const TIMEOUT: Duration = Duration::from_secs(120);
 /// Timeout for alerts to clear after the faults. Each stall of the machine may cause an alert, because the rules are accelerated.
 const CLEAR_TIMEOUT: Duration = Duration::from_secs(300);
-/// The time of two rule evaluations. An alert that first fires after this time is not caused by the start of the processes.
+/// Two rule evaluation intervals. An alert that first fires after this time is not caused by the start of the processes.
 const SETTLE_TIME: Duration = Duration::from_secs(2);
-/// If a few transfers and a query take longer, the machine has stalled, which may cause alerts.
+/// If a few transfers and a query take longer than this, the machine has stalled, which may cause alerts.
 const STALL_THRESHOLD: Duration = Duration::from_millis(500);
 /// How long no alert may fire in a healthy cluster. Rules about these processes fire after at most five minutes, which
 /// [`accelerated`] reduces to five seconds.
@@ -56,8 +56,8 @@ fn accelerated(rules: &str) -> String {
         .collect()
 }
 
-fn metrics_address(ports: &PortBlock, place: u16) -> String {
-    ports.address(PROCESSES + place)
+fn metrics_address(ports: &PortBlock, index: u16) -> String {
+    ports.address(PROCESSES + index)
 }
 
 fn start(processes: &mut Processes<&'static str>, role: &'static str, arguments: Vec<String>) {
@@ -72,19 +72,19 @@ fn start(processes: &mut Processes<&'static str>, role: &'static str, arguments:
 /// Starts three coordinators, which wait a minute for votes, and two banks.
 fn start_all(folder: &Path, ports: &PortBlock) -> Processes<&'static str> {
     let mut processes = Processes::new(folder);
-    let coordinators = [0, 1, 2].map(|place| ports.address(place));
-    for (role, place) in NODES.into_iter().zip(0..) {
+    let coordinators = [0, 1, 2].map(|index| ports.address(index));
+    for (role, index) in NODES.into_iter().zip(0..) {
         let mut settings = toml::toml! {
             [limits]
             voting_timeout_ms = 60000
             [raft]
             log_segment_mib = 8
         };
-        settings.insert("metrics_address".to_owned(), metrics_address(ports, place).into());
+        settings.insert("metrics_address".to_owned(), metrics_address(ports, index).into());
         let config = NodeConfig {
             cluster: CLUSTER,
-            node: u64::from(place) + 1,
-            listen: &ports.address(place),
+            node: u64::from(index) + 1,
+            listen: &ports.address(index),
             data: &processes.data(role),
             peers: (1..).zip(coordinators.clone()).collect(),
             settings,
@@ -92,11 +92,11 @@ fn start_all(folder: &Path, ports: &PortBlock) -> Processes<&'static str> {
         let config = processes.write_config(role, config).unwrap();
         start(&mut processes, role, coordinator_arguments(&config));
     }
-    for (bank, place) in BankName::ALL.into_iter().zip(3..) {
+    for (bank, index) in BankName::ALL.into_iter().zip(3..) {
         let role = bank.as_str();
-        let (listen, data) = (ports.address(place), processes.data(role));
+        let (listen, data) = (ports.address(index), processes.data(role));
         let mut arguments = participant_arguments("bank", role, &listen, &coordinators, &data);
-        arguments.extend(["--metrics".to_owned(), metrics_address(ports, place)]);
+        arguments.extend(["--metrics".to_owned(), metrics_address(ports, index)]);
         start(&mut processes, role, arguments);
     }
     processes
@@ -262,13 +262,13 @@ async fn alerts_fire_for_each_fault_and_are_silent_without_one() {
     let ports = PortBlock::claim().unwrap();
     let mut processes = start_all(disk.path(), &ports);
     let targets: Vec<String> = (0..PROCESSES)
-        .map(|place| metrics_address(&ports, place))
+        .map(|index| metrics_address(&ports, index))
         .collect();
     let folder = folder.path().join("prometheus");
     let prometheus = PrometheusServer::start(&folder, &targets, &accelerated(RULES)).unwrap();
-    let banks = [3, 4].map(|place| ports.address(place));
+    let banks = [3, 4].map(|index| ports.address(index));
     open_accounts([&banks[0], &banks[1]]).await;
-    let coordinators = [0, 1, 2].map(|place| ports.address(place));
+    let coordinators = [0, 1, 2].map(|index| ports.address(index));
     let client = Client::connect(CLUSTER.parse().unwrap(), coordinators).unwrap();
     transfers(&client, 10).await;
     eventually("all processes are scraped", async || {

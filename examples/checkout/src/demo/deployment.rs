@@ -192,8 +192,8 @@ impl Deployment {
 
     /// The address for HTTP.
     fn http(&self, process: Process) -> String {
-        let others = Process::value_variants().len() as u16;
-        self.ports.address(others + process as u16)
+        let grpc_ports = Process::value_variants().len() as u16;
+        self.ports.address(grpc_ports + process as u16)
     }
 
     /// The address that a process binds last during startup, so a connection to it shows that the process has started. `None` for a

@@ -43,7 +43,7 @@ async fn run_and_audit(deployment: &mut Deployment, plan: &Plan, name: &str) -> 
     let (mut clicking, mut answers, mut killed) = (JoinSet::new(), Answers::new(), Vec::new());
     let mut numbers = 0..plan.customers;
     let mut victims = plan.kill.iter();
-    let part = (plan.customers / (plan.kill.len() + 1)).max(1);
+    let customers_per_kill = (plan.customers / (plan.kill.len() + 1)).max(1);
     loop {
         while clicking.len() < CONCURRENCY
             && let Some(number) = numbers.next()
@@ -57,7 +57,7 @@ async fn run_and_audit(deployment: &mut Deployment, plan: &Plan, name: &str) -> 
         };
         let (customer, both) = answered?;
         answers.insert(customer, both);
-        if answers.len() % part == 0
+        if answers.len() % customers_per_kill == 0
             && let Some(victim) = victims.next()
         {
             deployment.restart(*victim).await?;

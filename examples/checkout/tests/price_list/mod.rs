@@ -19,7 +19,7 @@ use crate::until::{TIMEOUT, until};
 #[tokio::test(flavor = "multi_thread")]
 async fn a_retry_for_a_delisted_item_is_a_mismatch_not_a_bad_request() {
     let (folder, ports) = (tempfile::tempdir().unwrap(), PortBlock::claim().unwrap());
-    let [coordinator, service] = [0, 1].map(|place| ports.address(place));
+    let [coordinator, service] = [0, 1].map(|index| ports.address(index));
     let config = NodeConfig {
         cluster: "shop",
         node: 1,

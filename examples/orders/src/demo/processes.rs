@@ -74,7 +74,7 @@ impl Shop {
 
     /// The addresses of the coordinator nodes.
     pub fn coordinators(&self) -> Vec<String> {
-        (0..NODES).map(|place| self.ports.address(place)).collect()
+        (0..NODES).map(|index| self.ports.address(index)).collect()
     }
 
     /// The connection string of the order service's database.
@@ -119,7 +119,7 @@ impl Shop {
 
     fn arguments(&self, process: Process) -> Result<Vec<String>, ProcessError> {
         let coordinators = self.coordinators();
-        let (place, database) = match process {
+        let (index, database) = match process {
             Process::Coordinator(node) => {
                 return self
                     .processes
@@ -131,7 +131,7 @@ impl Shop {
         let mut arguments = vec![
             process.to_string(),
             format!("--database={database}"),
-            format!("--listen={}", self.ports.address(place)),
+            format!("--listen={}", self.ports.address(index)),
             format!("--coordinators={}", coordinators.join(",")),
         ];
         if process == Process::StockService {

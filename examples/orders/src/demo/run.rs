@@ -30,8 +30,8 @@ pub async fn open(shop: &mut Shop) -> Result<Client, BoxError> {
         item: "nothing".to_owned(),
         quantity: 1,
     };
-    let answered = async || place(&client, &first).await.map_err(|error| error.to_string());
-    shop.wait_until(answered).await?;
+    let place_first = async || place(&client, &first).await.map_err(|error| error.to_string());
+    shop.wait_until(place_first).await?;
     Ok(client)
 }
 
@@ -41,9 +41,9 @@ pub async fn run(shop: &mut Shop) -> Result<Report, BoxError> {
     let stock = shop.books().await?.free;
     let started = Instant::now();
     let (mut answers, mut unanswered, mut killed) = (Answers::new(), Vec::new(), Vec::new());
-    let placed = async |order: CustomerOrder| (order.number, place(&client, &order).await);
+    let place_order = async |order: CustomerOrder| (order.number, place(&client, &order).await);
     let mut placing = stream::iter(orders())
-        .map(placed)
+        .map(place_order)
         .buffer_unordered(CUSTOMERS as usize);
     while let Some((number, answer)) = placing.next().await {
         if let Err(error) = &answer {

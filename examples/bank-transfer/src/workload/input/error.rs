@@ -113,7 +113,7 @@ pub enum RowProblem {
     #[error(
         "has {}, but the header has {expected}{}",
         counted(*found, "column", "columns"),
-        surplus(*found, *expected)
+        surplus_hint(*found, *expected)
     )]
     Columns {
         /// Columns in the row.
@@ -172,7 +172,7 @@ pub enum RowProblem {
     },
 }
 
-fn surplus(found: usize, expected: usize) -> &'static str {
+fn surplus_hint(found: usize, expected: usize) -> &'static str {
     if found > expected {
         "; a value with a separator in it, such as a decimal comma, needs quotes around it"
     } else {

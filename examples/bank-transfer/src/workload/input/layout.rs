@@ -17,7 +17,7 @@ const MAX_ROWS_ABOVE: u64 = 50;
 pub(super) struct Layout {
     separator: u8,
     columns: usize,
-    places: [usize; HEADER.len()],
+    indexes: [usize; HEADER.len()],
 }
 
 impl Layout {
@@ -53,10 +53,10 @@ impl Layout {
     fn of_header(line: &[u8]) -> Option<Self> {
         SEPARATORS.into_iter().find_map(|separator| {
             let names = fields(line, separator)?;
-            let mut places = [0; HEADER.len()];
-            for (place, column) in places.iter_mut().zip(HEADER) {
+            let mut indexes = [0; HEADER.len()];
+            for (index, column) in indexes.iter_mut().zip(HEADER) {
                 let mut named = (0..names.len()).filter(|at| is_name(&names[*at], column));
-                *place = named.next()?;
+                *index = named.next()?;
                 if named.next().is_some() {
                     return None;
                 }
@@ -65,7 +65,7 @@ impl Layout {
             Some(Self {
                 separator,
                 columns,
-                places,
+                indexes,
             })
         })
     }
@@ -86,7 +86,7 @@ impl Layout {
         let record = fields(line, self.separator).ok_or(RowProblem::OpenQuote)?;
         // A row may be shorter than the header, because spreadsheets omit trailing empty values. It must not be longer, because the extra
         // value may be half of a number that was split at its decimal comma.
-        if record.len() > self.columns || self.places.iter().any(|place| *place >= record.len()) {
+        if record.len() > self.columns || self.indexes.iter().any(|index| *index >= record.len()) {
             return Err(RowProblem::Columns {
                 found: record.len(),
                 expected: self.columns,
@@ -97,7 +97,7 @@ impl Layout {
 
     /// The values of a row in the order of [`HEADER`].
     pub(super) fn values<'a>(&self, row: &'a ByteRecord) -> [&'a [u8]; HEADER.len()] {
-        self.places.map(|place| &row[place])
+        self.indexes.map(|index| &row[index])
     }
 }
 

@@ -21,6 +21,7 @@ pub(super) struct Lines<R: Read> {
     input: BufReader<DecodeReaderBytes<Input<R>, Vec<u8>>>,
     text: Vec<u8>,
     row: u64,
+    /// Whether the last line ended with a carriage return, so that a following line feed belongs to it.
     after_return: bool,
     /// The input's name in errors.
     pub(super) file: String,
