@@ -37,7 +37,11 @@ impl World {
         initiator.earlier = earlier;
         let number = self.knobs.participants as u8;
         let existing = |moves: &[(u8, Move)]| -> Vec<(u8, Move)> {
-            moves.iter().copied().filter(|(who, _)| *who < number).collect()
+            moves
+                .iter()
+                .copied()
+                .filter(|(member, _)| *member < number)
+                .collect()
         };
         match &work.want {
             RequestKind::Submit { moves, .. } => {
@@ -59,7 +63,7 @@ impl World {
             RequestKind::Interactive { moves, .. } => {
                 // Skips the call if shrinking has removed one of its participants, because the later stages would still call that
                 // participant.
-                if moves.is_empty() || moves.iter().any(|(who, _)| *who >= number) {
+                if moves.is_empty() || moves.iter().any(|(member, _)| *member >= number) {
                     return;
                 }
                 self.initiators[node_index].stage = Stage::Beginning;
@@ -104,9 +108,9 @@ impl World {
         self.watch.names.learn_request(id, hash);
         let wanted = self.watch.history.wanted.entry((id, hash)).or_default();
         wanted.clear();
-        for (who, what) in moves {
+        for (member, what) in moves {
             if let Move::By(by) = what {
-                *wanted.entry(*who).or_default() += by;
+                *wanted.entry(*member).or_default() += by;
             }
         }
     }
@@ -135,16 +139,16 @@ impl World {
                 }
             }
             (Stage::Requesting, RequestKind::Interactive { moves, .. }, Some(transaction)) => {
-                let members = Rc::new(self.members_of(moves.iter().map(|(who, _)| *who)));
+                let members = Rc::new(self.members_of(moves.iter().map(|(member, _)| *member)));
                 CoordinatorRequest::Commit { transaction, members }
             }
             (Stage::Aborting, RequestKind::Interactive { moves, .. }, Some(transaction)) => {
-                let members = Rc::new(self.members_of(moves.iter().map(|(who, _)| *who)));
+                let members = Rc::new(self.members_of(moves.iter().map(|(member, _)| *member)));
                 CoordinatorRequest::Abort { transaction, members }
             }
             (Stage::Requesting, RequestKind::Abort { members }, Some(transaction)) => {
                 let count = self.knobs.participants as u8;
-                let existing = members.iter().copied().filter(|who| *who < count);
+                let existing = members.iter().copied().filter(|member| *member < count);
                 let members = Rc::new(self.members_of(existing));
                 CoordinatorRequest::Abort { transaction, members }
             }
@@ -163,7 +167,7 @@ impl World {
         node_index: usize,
         call: u64,
         transaction: TransactionId,
-        (who, what): (u8, Move),
+        (member, what): (u8, Move),
     ) {
         let me = Node::Initiator(node_index as u16);
         let left = self.initiators[node_index].deadline.saturating_sub(self.now);
@@ -180,7 +184,7 @@ impl World {
             input: BranchInput::Join(request),
             watermark: None,
         };
-        self.send(me, Node::Participant(who), message);
+        self.send(me, Node::Participant(member), message);
         self.wait(me, self.knobs.call_ms * MS, Timer::CallTimedOut { call });
     }
 
@@ -244,7 +248,7 @@ impl World {
         let RequestKind::Interactive { moves, .. } = &work.want else {
             return;
         };
-        let members: Members = self.members_of(moves.iter().map(|(who, _)| *who));
+        let members: Members = self.members_of(moves.iter().map(|(member, _)| *member));
         self.expect(id, RequestHash::of_members(&members), moves);
         self.initiators[node_index].id = Some(id);
         self.initiators[node_index].stage = Stage::Joining(0);
@@ -262,8 +266,8 @@ impl World {
         let Some((generation, JoinAnswer::Joined)) = answer else {
             return self.abort_joining(node_index);
         };
-        let (who, _) = moves[which];
-        let before = self.initiators[node_index].joined.insert(who, generation);
+        let (member, _) = moves[which];
+        let before = self.initiators[node_index].joined.insert(member, generation);
         // A participant that has restarted has lost the holds of earlier operations.
         if before.is_some_and(|before| before != generation) {
             return self.abort_joining(node_index);
@@ -332,7 +336,7 @@ impl World {
                 (request.map(|request| request.hash()), *key)
             }
             RequestKind::Interactive { moves, .. } if stage == Stage::Requesting => {
-                let members = self.members_of(moves.iter().map(|(who, _)| *who));
+                let members = self.members_of(moves.iter().map(|(member, _)| *member));
                 (Some(RequestHash::of_members(&members)), None)
             }
             RequestKind::Interactive { .. } | RequestKind::Abort { .. } | RequestKind::Query => (None, None),

@@ -173,7 +173,7 @@ impl Driver {
     /// Stops all tasks and releases the replica. Active transactions are left to the next leader.
     pub(crate) async fn stop(&self, timeout: Duration) {
         self.shared.tasks.cancel();
-        self.shared.ready.send_replace(None);
+        self.shared.step_down();
         self.shared.tasks.wait(timeout).await;
     }
 }

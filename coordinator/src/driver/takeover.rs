@@ -50,7 +50,7 @@ pub(super) async fn lead_whenever_elected(weak: Weak<DriverState>, quorum_timeou
             () = retention::run(&weak, term) => {}
         }
         let Some(shared) = weak.upgrade() else { return };
-        shared.ready.send_replace(None);
+        shared.step_down();
         shared.participants.hand_over();
         tracing::info!(term, "leadership lost");
     }

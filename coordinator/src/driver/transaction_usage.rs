@@ -155,7 +155,7 @@ impl InFlightSlot {
         }
     }
 
-    /// To be called when the transaction proposes a decision.
+    /// To be called when the voting ends.
     pub(super) fn end_voting(&mut self) {
         if std::mem::take(&mut self.is_voting) {
             self.usage.voting.fetch_sub(1, Ordering::Relaxed);

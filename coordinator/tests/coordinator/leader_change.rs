@@ -11,7 +11,7 @@ use crate::cluster::{
 use tokio::task::JoinSet;
 use tonic::Status;
 use unanimo_core::{Decision, Vote};
-use unanimo_proto::{ErrorReason, reason_of};
+use unanimo_proto::{ErrorReason, reason_of, v1};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_leader_redelivers_unacknowledged_decisions() {
@@ -45,6 +45,38 @@ async fn a_new_leader_redelivers_unacknowledged_decisions() {
     })
     .await;
     assert!(!b.received().contains(&ReceivedMessage::abort(t)));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leader_that_steps_down_ends_its_transactions() {
+    let mut cluster = TestCluster::start(3).await;
+    let (silent, away) = (
+        TestParticipant::start(&cluster, "silent").await,
+        TestParticipant::start(&cluster, "away").await,
+    );
+    silent.change(|silent| silent.vote = None);
+    away.change(|away| away.acknowledges = false);
+    let (leader, voting) = (cluster.leader().await, new_transaction());
+    let completing = cluster
+        .submit_at(leader, new_transaction(), &[(&away, "x")])
+        .await;
+    assert_eq!(completing.unwrap(), Decision::Commit);
+    let request = v1::SubmitRequest {
+        voting_timeout_ms: 60_000,
+        ..submit_request(voting, &[(&silent, "x")])
+    };
+    let mut client = cluster.coordinator(leader).await;
+    let submitted = tokio::spawn(async move { client.submit(request).await });
+    eventually("a Prepare", async || silent.received().first().map(drop)).await;
+    for follower in (0..3).filter(|node| *node != leader) {
+        cluster.stop_node(follower).await;
+    }
+    eventually("the end of both tasks", async || {
+        let status = cluster.poll_status(leader).await?;
+        ((status.in_flight, status.completing) == (0, 0)).then_some(())
+    })
+    .await;
+    assert!(submitted.await.unwrap().is_err());
 }
 
 /// A leader that stops waits this long for transactions that are voting.

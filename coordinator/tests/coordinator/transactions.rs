@@ -253,12 +253,12 @@ async fn an_operator_settles_an_undelivered_abort_but_not_a_commit() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_is_settled_although_the_abort_overtook_its_request() {
+async fn an_abort_that_overtakes_its_request_ends_the_voting_and_can_be_settled() {
     let cluster = TestCluster::start_with_rare_elections().await;
     let gone = TestParticipant::down(&cluster, "gone").await;
     let leader = cluster.leader().await;
     let (operator, client) = (operator(&cluster, leader), cluster.coordinator(leader).await);
-    let voting_timeout = Duration::from_millis(500);
+    let voting_timeout = Duration::from_secs(5);
     // Retried, because the request has to arrive while the abort is being replicated.
     let transaction = eventually("an abort that overtakes its request", async || {
         let (transaction, began) = (new_transaction(), Instant::now());
@@ -273,15 +273,18 @@ async fn a_member_is_settled_although_the_abort_overtook_its_request() {
             ..submit_request(transaction, &[(&gone, "x")])
         });
         tokio::try_join!(abort, submit).ok()?;
-        // Only an overtaken task votes until its deadline, and then still has to deliver the abort.
-        let has_voted_until_deadline = began.elapsed() >= voting_timeout;
+        let is_before_deadline = began.elapsed() < voting_timeout;
+        // An abort that came after the request would record its hash, and another request would be refused.
+        let other = submitting.submit(submit_request(transaction, &[(&gone, "y")]));
+        other.await.ok()?;
+        // An abort that was recorded before the request would not be delivered.
         let is_delivering = operator
             .why(transaction)
             .await
             .ok()?
             .json()
             .contains("participant_unavailable");
-        (has_voted_until_deadline && is_delivering).then_some(transaction)
+        (is_before_deadline && is_delivering).then_some(transaction)
     })
     .await;
     eventually("the end of the delivery", async || {

@@ -144,6 +144,7 @@ impl World {
             }
             (CoordinatorRequest::Abort { transaction, .. }, CommandResult::Decided(record)) => {
                 let decision = record.decision.clone();
+                self.end_overtaken_voting(node_index, *transaction, &record);
                 self.resume(node_index, *transaction, record);
                 Ok(RequestStep::decided(*transaction, decision))
             }

@@ -70,6 +70,25 @@ impl World {
         }
     }
 
+    /// Hands the record of an abort to a run that started while the abort was being replicated.
+    pub(super) fn end_overtaken_voting(
+        &mut self,
+        node_index: usize,
+        id: TransactionId,
+        record: &DecisionRecord,
+    ) {
+        let found = self.coordinators[node_index].driver.runs.get_mut(&id);
+        if let Some(found) = found.filter(|found| found.is_preparing()) {
+            found.calls.clear();
+            let run = (id, found.number);
+            self.step_run(
+                node_index,
+                run,
+                TransactionInput::DecisionRecorded(record.clone()),
+            );
+        }
+    }
+
     /// Adds a waiting caller to the run. A caller with the run's request gets the run's answer. An `Abort` call also asks the run to abort.
     pub(super) fn join_run(
         &mut self,

@@ -30,8 +30,8 @@ impl fmt::Display for MessageLine<'_> {
                     if let Some(key) = key {
                         write!(f, " key k{key}")?;
                     }
-                    request.branches().iter().try_for_each(|(who, operation)| {
-                        write!(f, " {who}={}", String::from_utf8_lossy(operation.as_bytes()))
+                    request.branches().iter().try_for_each(|(member, operation)| {
+                        write!(f, " {member}={}", String::from_utf8_lossy(operation.as_bytes()))
                     })
                 }
                 CoordinatorRequest::Begin => f.write_str("Begin"),

@@ -117,7 +117,7 @@ fn draw_transaction(
     let node = |rng: &mut Rng| rng.below(knobs.coordinators) as u8;
     let timeout_ms = *rng.pick(&[500, 3_000, 10_000]);
     let moves = draw_moves(knobs.participants, rng);
-    let members: Vec<u8> = moves.iter().map(|(who, _)| *who).collect();
+    let members: Vec<u8> = moves.iter().map(|(member, _)| *member).collect();
     let mut add = |rng: &mut Rng, at_ms: u64, transaction: u32, want: RequestKind| {
         works.push(Work {
             at_ms,
@@ -222,10 +222,10 @@ fn draw_moves(participants: u64, rng: &mut Rng) -> Vec<(u8, Move)> {
     }
     let amount = rng.between(1, 8) as i64;
     let mut moves = vec![(order[0], Move::By(-amount)), (order[1], Move::By(amount))];
-    for who in order.drain(..).skip(2) {
+    for member in order.drain(..).skip(2) {
         match rng.below(20) {
-            0..4 => moves.push((who, Move::Read)),
-            4 => moves.push((who, Move::Refused)),
+            0..4 => moves.push((member, Move::Read)),
+            4 => moves.push((member, Move::Refused)),
             _ => {}
         }
     }
@@ -234,7 +234,7 @@ fn draw_moves(participants: u64, rng: &mut Rng) -> Vec<(u8, Move)> {
             *what = Move::Read;
         }
     }
-    moves.sort_by_key(|(who, _)| *who);
+    moves.sort_by_key(|(member, _)| *member);
     moves
 }
 

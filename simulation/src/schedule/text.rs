@@ -174,8 +174,8 @@ fn participant(word: &str) -> Option<u8> {
 
 fn read_moves(words: &[&str]) -> Option<Vec<(u8, Move)>> {
     let read = |word: &&str| {
-        let (who, what) = word.split_once('=')?;
-        Some((participant(who)?, Move::parse(what)?))
+        let (member, what) = word.split_once('=')?;
+        Some((participant(member)?, Move::parse(what)?))
     };
     words.iter().map(read).collect()
 }
@@ -183,7 +183,7 @@ fn read_moves(words: &[&str]) -> Option<Vec<(u8, Move)>> {
 /// The operations of a one-shot request, which has at most one for each participant.
 fn read_request(words: &[&str]) -> Option<Vec<(u8, Move)>> {
     let moves = read_moves(words)?;
-    let participants: BTreeSet<u8> = moves.iter().map(|(who, _)| *who).collect();
+    let participants: BTreeSet<u8> = moves.iter().map(|(member, _)| *member).collect();
     (participants.len() == moves.len()).then_some(moves)
 }
 

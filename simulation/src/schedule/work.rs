@@ -70,7 +70,7 @@ impl Work {
         match &self.want {
             RequestKind::Submit { moves, .. } | RequestKind::Interactive { moves, .. } => {
                 let participants: std::collections::BTreeSet<u8> =
-                    moves.iter().map(|(who, _)| *who).collect();
+                    moves.iter().map(|(member, _)| *member).collect();
                 participants.len()
             }
             RequestKind::Abort { members } => members.len(),

@@ -203,6 +203,23 @@ mod tests {
     }
 
     #[test]
+    fn a_slowdown_lasts_although_an_overlapping_one_ends() {
+        let script = "seed 1
+fault 1000 slow p1 times=3 for=5000
+fault 2000 slow p1 times=9 for=1000
+";
+        let mut world = World::new(Rc::new(script::read(script).unwrap()), Transcript::Nothing);
+        let node = Node::Participant(0);
+        world.inject_fault(0);
+        world.inject_fault(1);
+        assert_eq!(world.slowness(node), 9);
+        world.end_fault(Repair::Slowness { node, times: 9 });
+        assert_eq!(world.slowness(node), 3);
+        world.end_fault(Repair::Slowness { node, times: 3 });
+        assert_eq!(world.slowness(node), 1);
+    }
+
+    #[test]
     fn only_faults_that_take_effect_are_counted() {
         // `p1` and `c1` are down, there is no copy of a disk, and `p2` is idle.
         let tried = "seed 1

@@ -91,7 +91,7 @@ impl World {
     /// transactions because even a cluster that refuses all new work can finish the old transactions.
     fn still_to_commit(&self) -> Vec<RequestKind> {
         let participants = 0..self.participants.len() as u8;
-        let moves: Vec<_> = participants.map(|who| (who, Move::By(0))).collect();
+        let moves: Vec<_> = participants.map(|member| (member, Move::By(0))).collect();
         let submitted = RequestKind::Submit {
             moves: moves.clone(),
             key: None,

@@ -265,9 +265,9 @@ impl World {
 
     /// The request with these operations.
     pub(crate) fn request_of(&self, moves: &[(u8, Move)]) -> Rc<Request> {
-        let branch = |(who, what): &(u8, Move)| {
+        let branch = |(member, what): &(u8, Move)| {
             let operation = Operation::new(what.to_string().into_bytes());
-            (self.ids[usize::from(*who)].clone(), operation)
+            (self.ids[usize::from(*member)].clone(), operation)
         };
         match Request::new(moves.iter().map(branch), unanimo_core::Limits::default()) {
             Ok(request) => Rc::new(request),

@@ -24,7 +24,7 @@ impl Driver {
             if is_later(in_flight) && is_later(completing) {
                 continue;
             }
-            let oldest = match *active.answer.borrow() {
+            let oldest = match active.answer.get() {
                 None => &mut in_flight,
                 Some(_) => &mut completing,
             };

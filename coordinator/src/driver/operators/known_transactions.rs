@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::future::join_all;
+use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
 use unanimo_core::table::DecisionRecord;
 use unanimo_core::{Decision, Members, ParticipantId, TransactionId, TransactionPhase, Vote};
@@ -14,8 +15,8 @@ use unanimo_proto::v1;
 
 use crate::driver::participant_calls::FailedCalls;
 use crate::driver::state::DriverState;
-use crate::driver::state::active_transactions::TransactionProgress;
 use crate::driver::state::in_doubt::InDoubtTransaction;
+use crate::driver::state::inbox::{TaskRequest, TransactionProgress};
 use crate::driver::{Driver, DriverError};
 
 /// Timeout for the reply of a transaction's task. A task that ends meanwhile does not reply.
@@ -140,11 +141,11 @@ impl DriverState {
         &self,
         transaction: TransactionId,
     ) -> Option<(Instant, TransactionProgress)> {
-        let inspected = self
-            .running()
-            .get(&transaction)
-            .map(|active| (active.started, active.inbox.inspect()));
-        let (started, progress) = inspected?;
+        let (inspector, progress) = oneshot::channel();
+        let started = self.running().get(&transaction).map(|active| {
+            active.inbox.send(TaskRequest::Inspect(inspector));
+            active.started
+        })?;
         let progress = timeout(TASK_TIMEOUT, progress).await.ok()?.ok()?;
         Some((started, progress))
     }

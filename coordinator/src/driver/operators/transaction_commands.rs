@@ -11,6 +11,7 @@ use unanimo_trace::Span;
 use super::known_transactions::unacknowledged;
 use crate::driver::participant_calls::{MemberCall, Messages, is_without_reply, one_line};
 use crate::driver::state::DriverState;
+use crate::driver::state::inbox::TaskRequest;
 use crate::driver::{Driver, DriverError};
 
 /// Why a branch was not settled.
@@ -138,7 +139,7 @@ impl DriverState {
     fn end_delivery(&self, transaction: TransactionId, participant: ParticipantId, witness: Option<Witness>) {
         if let Some(active) = self.running().get(&transaction) {
             let acknowledged = TransactionInput::Acknowledged { participant, witness };
-            active.inbox.acknowledge(acknowledged);
+            active.inbox.send(TaskRequest::Input(acknowledged));
         }
     }
 }

@@ -111,7 +111,7 @@ impl DriverState {
                 break;
             }
             last = Some(*transaction);
-            if active.answer.borrow().is_none() && active.started.elapsed() >= older_than {
+            if !active.answer.initialized() && active.started.elapsed() >= older_than {
                 undecided.push(*transaction);
             }
         }

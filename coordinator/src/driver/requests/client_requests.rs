@@ -1,13 +1,14 @@
 //! Requests of clients: to commit or abort a transaction, and for its outcome.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::watch;
 use unanimo_core::coordinator::{self, AbortStep, CommitRequest, CommitStep, Freshness, OutcomeStep};
 use unanimo_core::table::Proposal;
-use unanimo_core::{Decision, Members, PromiseReports, Request, RequestHash, TransactionId};
+use unanimo_core::{Decision, Members, PromiseReports, Request, TransactionId, TransactionInput};
 
-use crate::driver::state::active_transactions::TransactionResult;
+use crate::driver::state::active_transactions::{ActiveTransaction, TransactionResult};
+use crate::driver::state::inbox::TaskRequest;
 use crate::driver::transaction::{NewTransaction, StartResult};
 use crate::driver::transaction_usage::InFlightSlot;
 use crate::driver::{Driver, DriverError};
@@ -65,12 +66,11 @@ impl Driver {
         &self,
         transaction: TransactionId,
     ) -> Option<Result<Decision, DriverError>> {
-        let active = self.shared.running().get(&transaction).map(|running| {
-            running.inbox.request_abort();
-            (running.answer.clone(), running.request_hash)
-        });
-        let (answer, request_hash) = active?;
-        Some(self.wait_for_decision(transaction, request_hash, answer).await)
+        let active = Arc::clone(self.shared.running().get(&transaction)?);
+        active
+            .inbox
+            .send(TaskRequest::Input(TransactionInput::AbortRequested));
+        Some(wait_for_decision(transaction, &active).await)
     }
 
     async fn decide_abort(&self, proposal: Proposal, term: u64) -> Result<Decision, DriverError> {
@@ -121,15 +121,15 @@ impl Driver {
                 CommitStep::JoinOrStart => freshness = Freshness::Applied,
             }
             let begin = |deadline| request.start(deadline);
-            let (request_hash, answer, _repeated) = match self.shared.start_run(&mut new, term, begin)? {
-                StartResult::New(answer) => (asked, answer, None),
-                StartResult::Joined { request_hash, answer } => {
+            let (active, _repeated) = match self.shared.start_run(&mut new, term, begin)? {
+                StartResult::New(active) => (active, None),
+                StartResult::Joined(active) => {
                     let repeated = self.shared.usage.admit_repeated(new.operation_bytes)?;
-                    (request_hash, answer, Some(repeated))
+                    (active, Some(repeated))
                 }
             };
-            let result = self.wait_for_decision(transaction, request_hash, answer).await;
-            if request_hash == asked {
+            let result = wait_for_decision(transaction, &active).await;
+            if active.request_hash == asked {
                 return result;
             }
             // Another request was active under the id. If it was decided, the next iteration reads the decision from the table. Otherwise
@@ -140,31 +140,24 @@ impl Driver {
             }
         }
     }
+}
 
-    async fn wait_for_decision(
-        &self,
-        transaction: TransactionId,
-        asked: RequestHash,
-        mut answer: watch::Receiver<Option<TransactionResult>>,
-    ) -> Result<Decision, DriverError> {
-        let result = match answer.wait_for(Option::is_some).await {
-            Ok(answer) => answer.clone(),
-            // The task was dropped with the runtime, without a result.
-            Err(_) => None,
-        };
-        match result {
-            Some(TransactionResult::Decided(decision)) => Ok(decision),
-            Some(TransactionResult::Mismatch(stored)) => Err(DriverError::Mismatch {
-                transaction,
-                stored,
-                asked,
-            }),
-            Some(TransactionResult::Expired { watermark }) => Err(DriverError::Expired {
-                transaction,
-                watermark,
-            }),
-            Some(TransactionResult::PossiblyCommitted) => Err(DriverError::PossiblyCommitted { transaction }),
-            Some(TransactionResult::Lost) | None => Err(DriverError::Unknown),
-        }
+async fn wait_for_decision(
+    transaction: TransactionId,
+    active: &ActiveTransaction,
+) -> Result<Decision, DriverError> {
+    match *active.answer.wait().await {
+        TransactionResult::Decided(ref decision) => Ok(decision.clone()),
+        TransactionResult::Mismatch(stored) => Err(DriverError::Mismatch {
+            transaction,
+            stored,
+            asked: active.request_hash,
+        }),
+        TransactionResult::Expired { watermark } => Err(DriverError::Expired {
+            transaction,
+            watermark,
+        }),
+        TransactionResult::PossiblyCommitted => Err(DriverError::PossiblyCommitted { transaction }),
+        TransactionResult::Lost => Err(DriverError::Unknown),
     }
 }

@@ -89,7 +89,7 @@ impl Driver {
                 crate::metrics::count_adoption();
                 tracing::info!(%transaction, "adopted an undecided transaction");
             }
-            Ok(StartResult::Joined { .. }) => {}
+            Ok(StartResult::Joined(_)) => {}
             // After an error, such as overload, the participant inquires again.
             Err(error) => tracing::debug!(%transaction, %error, "undecided transaction not adopted"),
         }

@@ -16,6 +16,7 @@ use unanimo_core::table::{Command, time_step};
 
 use crate::driver::DriverError;
 use crate::driver::state::DriverState;
+use crate::driver::state::inbox::TaskRequest;
 use expiry_scan::ExpiryScan;
 
 /// How long a new cluster's leader waits for all initial nodes to report their levels before it sets the first cluster time anyway.
@@ -113,7 +114,7 @@ async fn drop_expired(
         // out may still be applied.
         for transaction in &transactions {
             if let Some(active) = shared.running().get(transaction) {
-                active.inbox.forget();
+                active.inbox.send(TaskRequest::Stop);
             }
         }
         let count = transactions.len();

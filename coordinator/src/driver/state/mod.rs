@@ -3,6 +3,7 @@
 pub(super) mod active_transactions;
 mod cluster_time;
 pub(super) mod in_doubt;
+pub(super) mod inbox;
 mod lost_transactions;
 pub(super) mod peer_nodes;
 mod proposer;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::TryFutureExt as _;
+use futures::{FutureExt as _, TryFutureExt as _, future};
 use unanimo_core::table::{Command, CommandResult, DecisionRecord, Horizon, Proposal, Registration};
 use unanimo_core::{Members, ParticipantId, PromiseReports, TransactionId};
 
@@ -57,26 +57,28 @@ impl DriverState {
     /// Proposes a decision, which may linger to be batched. Returns the recorded decision, which may be an earlier one (R1), the members
     /// that have to vote again (R11), or the watermark that has closed the transaction (R7). `reports` has what the members have reported
     /// with their votes.
-    pub(in crate::driver) async fn decide(
+    pub(in crate::driver) fn decide(
         &self,
         proposal: Proposal,
         reports: &PromiseReports,
         linger: Duration,
-    ) -> Result<ProposalOutcome, DriverError> {
-        self.check_decision(&proposal, reports)?;
-        self.record_decision(proposal, linger).await
+    ) -> impl Future<Output = Result<ProposalOutcome, DriverError>> + Send + use<> {
+        match self.check_decision(&proposal, reports) {
+            Ok(()) => self.record_decision(proposal, linger).left_future(),
+            Err(error) => future::err(error).right_future(),
+        }
     }
 
     /// Like [`decide`](Self::decide), but skips the check against a lost cluster's decision, because an operator is responsible for this
     /// one.
-    pub(in crate::driver) async fn record_decision(
+    pub(in crate::driver) fn record_decision(
         &self,
         proposal: Proposal,
         linger: Duration,
-    ) -> Result<ProposalOutcome, DriverError> {
+    ) -> impl Future<Output = Result<ProposalOutcome, DriverError>> + Send + use<> {
         let (ours, decided_at) = (proposal.decision.clone(), proposal.decided_at);
-        let command = Command::Decide(proposal);
-        match self.proposer.propose_within(linger, command).await? {
+        let proposed = self.proposer.propose_within(linger, Command::Decide(proposal));
+        proposed.map(move |applied| match applied? {
             CommandResult::Decided(record) => {
                 if (&record.decision, record.decided_at) == (&ours, decided_at) {
                     crate::metrics::count_decision(&ours);
@@ -86,6 +88,6 @@ impl DriverState {
             CommandResult::Superseded { participants } => Ok(ProposalOutcome::Superseded(participants)),
             CommandResult::Expired { watermark } => Ok(ProposalOutcome::Expired { watermark }),
             other => unreachable!("a decision was proposed, the table applied {other:?}"),
-        }
+        })
     }
 }

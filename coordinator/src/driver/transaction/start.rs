@@ -2,28 +2,23 @@
 
 use std::sync::Arc;
 
-use tokio::sync::watch;
 use unanimo_core::coordinator::may_have_lost;
 use unanimo_core::table::DecisionRecord;
-use unanimo_core::{
-    Decision, Members, RequestHash, Timestamp, Transaction, TransactionEffect, TransactionId,
-};
+use unanimo_core::{Decision, Members, Timestamp, Transaction, TransactionEffect, TransactionId};
 
 use super::new_run::NewTransaction;
 use super::task::TransactionTask;
 use crate::driver::DriverError;
 use crate::driver::state::DriverState;
-use crate::driver::state::active_transactions::TransactionResult;
+use crate::driver::state::active_transactions::ActiveTransaction;
+use crate::driver::state::inbox::TaskRequest;
 use crate::driver::state::table::ProposalOutcome;
 use crate::driver::transaction_usage::InFlightSlot;
 
 /// Whether a transaction was newly started, or was already active and is joined.
 pub(crate) enum StartResult {
-    New(watch::Receiver<Option<TransactionResult>>),
-    Joined {
-        request_hash: RequestHash,
-        answer: watch::Receiver<Option<TransactionResult>>,
-    },
+    New(Arc<ActiveTransaction>),
+    Joined(Arc<ActiveTransaction>),
 }
 
 impl DriverState {
@@ -36,8 +31,7 @@ impl DriverState {
     ) -> Result<StartResult, DriverError> {
         let mut active = self.running();
         if let Some(found) = active.get(&new.transaction) {
-            let (request_hash, answer) = (found.request_hash, found.answer.clone());
-            return Ok(StartResult::Joined { request_hash, answer });
+            return Ok(StartResult::Joined(Arc::clone(found)));
         }
         let slot = match new.admitted.take() {
             Some(slot) => slot,
@@ -50,11 +44,10 @@ impl DriverState {
             state.await_all_votes();
         }
         let (task, handle) = TransactionTask::voting(self.clone(), state, (term, new), slot);
-        let answer = handle.answer.clone();
-        active.insert(new.transaction, handle);
+        active.insert(new.transaction, Arc::clone(&handle));
         drop(active);
-        self.tasks.spawn(Box::pin(task.run(effects)));
-        Ok(StartResult::New(answer))
+        self.tasks.spawn(task.run(effects));
+        Ok(StartResult::New(handle))
     }
 
     /// Delivers and returns the recorded decision, after a proposal that does not depend on votes.
@@ -66,6 +59,11 @@ impl DriverState {
     ) -> Result<Decision, DriverError> {
         match outcome {
             ProposalOutcome::Record(record) => {
+                // A request may have started the transaction while the proposal was in flight. A task that misses the record gets it
+                // from its own proposal.
+                if let Some(overtaken) = self.running().get(&transaction) {
+                    overtaken.inbox.send(TaskRequest::Recorded(record.clone()));
+                }
                 self.resume(transaction, record.clone(), term);
                 Ok(record.decision)
             }
@@ -95,7 +93,7 @@ impl DriverState {
         let (task, handle) = TransactionTask::completing(self.clone(), state, term, request_hash);
         active.insert(transaction, handle);
         drop(active);
-        self.tasks.spawn(Box::pin(task.run(effects)));
+        self.tasks.spawn(task.run(effects));
     }
 
     /// Reserves a slot for a transaction of these members.

@@ -1,18 +1,20 @@
 //! The task of one transaction: carries out the effects of its state machine, in order.
 
-use std::ops::RangeInclusive;
+use std::collections::VecDeque;
+use std::ops::{ControlFlow, RangeInclusive};
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt as _;
 use futures::future::{BoxFuture, OptionFuture};
-use tokio::sync::watch;
+use tokio::sync::SetOnce;
 use tokio::task::yield_now;
 use tokio::time::{Instant, sleep_until};
 use unanimo_core::table::{Command, Proposal};
 use unanimo_core::{
     AbortReason, Decision, ParticipantId, RequestHash, Timestamp, Transaction, TransactionEffect,
-    TransactionInput, TransactionPhase,
+    TransactionId, TransactionInput, TransactionPhase,
 };
 use unanimo_trace::{Span, SpanKind};
 
@@ -20,9 +22,8 @@ use super::new_run::NewTransaction;
 use crate::driver::DriverError;
 use crate::driver::participant_calls::{CallOutcome, FanOut, MemberCall, Messages, OverdueVotes};
 use crate::driver::state::DriverState;
-use crate::driver::state::active_transactions::{
-    ActiveTransaction, Inbox, TransactionProgress, TransactionResult,
-};
+use crate::driver::state::active_transactions::{ActiveTransaction, TransactionResult};
+use crate::driver::state::inbox::{Inbox, TaskRequest, TransactionProgress};
 use crate::driver::state::table::ProposalOutcome;
 use crate::driver::transaction_usage::InFlightSlot;
 use crate::metrics::{self, Alarm, IgnoredReply, Reply};
@@ -52,11 +53,11 @@ enum TaskEvent {
 pub(super) struct TransactionTask {
     shared: Arc<DriverState>,
     transaction: Transaction,
+    /// The effects of `transaction` that are yet to be carried out.
+    effects: VecDeque<TransactionEffect>,
     term: u64,
-    started: Instant,
     deadline: Instant,
-    answer: watch::Sender<Option<TransactionResult>>,
-    inbox: Arc<Inbox>,
+    active: Arc<ActiveTransaction>,
     /// Held until there is an answer for the initiator.
     slot: Option<InFlightSlot>,
     /// Released with the slot.
@@ -77,7 +78,7 @@ impl TransactionTask {
         transaction: Transaction,
         (term, new): (u64, &NewTransaction),
         slot: InFlightSlot,
-    ) -> (Self, ActiveTransaction) {
+    ) -> (Box<Self>, Arc<ActiveTransaction>) {
         Self::new(
             shared,
             transaction,
@@ -94,7 +95,7 @@ impl TransactionTask {
         transaction: Transaction,
         term: u64,
         request_hash: RequestHash,
-    ) -> (Self, ActiveTransaction) {
+    ) -> (Box<Self>, Arc<ActiveTransaction>) {
         Self::new(shared, transaction, term, Duration::ZERO, request_hash, None)
     }
 
@@ -105,11 +106,15 @@ impl TransactionTask {
         voting_timeout: Duration,
         request_hash: RequestHash,
         slot: Option<InFlightSlot>,
-    ) -> (Self, ActiveTransaction) {
+    ) -> (Box<Self>, Arc<ActiveTransaction>) {
         let known = transaction.decision().cloned().map(TransactionResult::Decided);
-        let (answer, answered) = watch::channel(known);
-        let inbox = Arc::new(Inbox::default());
         let started = Instant::now();
+        let active = Arc::new(ActiveTransaction {
+            request_hash,
+            answer: SetOnce::new_with(known),
+            started,
+            inbox: Inbox::default(),
+        });
         let deadline = started + voting_timeout;
         let messages = Messages {
             transaction: transaction.id(),
@@ -129,41 +134,40 @@ impl TransactionTask {
             fan_out: FanOut::new(&shared.participants, messages),
             shared,
             transaction,
+            effects: VecDeque::new(),
             term,
-            started,
             deadline,
-            answer,
-            inbox: Arc::clone(&inbox),
+            active: Arc::clone(&active),
             slot,
             overdue_votes: OverdueVotes::default(),
             voted_at: Vec::new(),
             deciding: None,
             recording: None,
         };
-        let active = ActiveTransaction {
-            request_hash,
-            answer: answered,
-            started,
-            inbox,
-        };
-        (task, active)
+        // Boxed, because the future of `run` would hold two copies, and spawning moves a future several times.
+        (Box::new(task), active)
     }
 
     /// Runs until every member has acknowledged, the remaining deliveries are left to the sweep, the decision is forgotten, or this node
     /// is no longer the leader.
-    pub(super) async fn run(mut self, effects: Vec<TransactionEffect>) {
+    pub(super) async fn run(mut self: Box<Self>, effects: Vec<TransactionEffect>) {
+        // The leadership may have ended before the transaction became active, and then no request stops the task.
+        if self.shared.leader_term().ok() != Some(self.term) {
+            return;
+        }
         self.fan_out.begin(&effects);
-        let (mut leading, term) = (self.shared.ready.subscribe(), self.term);
+        self.effects = effects.into();
+        let active = Arc::clone(&self.active);
         // These futures are created once instead of for each event, because they seldom complete.
-        let mut deposed = pin!(leading.wait_for(|ready| *ready != Some(term)));
-        let overdue = self.started + VOTE_OVERDUE;
-        let mut voting_ends = pin!(sleep_until(self.deadline.min(overdue)));
-        let inbox = Arc::clone(&self.inbox);
-        let mut requested = pin!(inbox.received());
-        self.carry_out(effects).await;
-        while !matches!(self.transaction.phase(), TransactionPhase::Ended { .. }) {
+        let mut voting_ends = pin!(sleep_until(self.deadline.min(active.started + VOTE_OVERDUE)));
+        let mut requested = pin!(active.inbox.received());
+        loop {
+            self.carry_out_effects().await;
+            if self.is_over() {
+                return;
+            }
             let is_preparing = self.is_preparing();
-            // All arms are cancel safe: calls and proposals stay in `self`. The first two are polled first, because only they occur in
+            // All arms are cancel safe: calls and proposals stay in `self`. The first three are polled first, because only they occur in
             // every transaction.
             let event = tokio::select! {
                 biased;
@@ -172,8 +176,9 @@ impl TransactionTask {
                     self.deciding = None;
                     event
                 }
+                Some(()) = OptionFuture::from(self.recording.as_mut()) => return,
                 () = &mut requested => {
-                    requested.set(inbox.received());
+                    requested.set(active.inbox.received());
                     TaskEvent::InboxRequests
                 }
                 () = &mut voting_ends, if is_preparing => {
@@ -184,56 +189,70 @@ impl TransactionTask {
                         TaskEvent::Input(TransactionInput::TimerFired)
                     }
                 }
-                _ = &mut deposed => TaskEvent::Undecided(TransactionResult::Lost),
             };
-            // Outcomes are taken before the event is handled, so that a vote that has arrived is not reported as missing.
-            self.take_outcomes().await;
-            match event {
-                TaskEvent::Input(input) => self.advance(input, self.shared.time.wall_clock()).await,
-                TaskEvent::InboxRequests if inbox.is_forgotten() => return,
-                TaskEvent::InboxRequests => self.answer_requests().await,
-                TaskEvent::Undecided(result) => {
-                    self.answer(result);
-                    return;
-                }
-                TaskEvent::VotesOverdue => self.mark_overdue_votes(),
-                TaskEvent::Outcomes => {}
-            }
-            // Deliveries may have been left to the sweep, which should not redeliver to members that have acknowledged.
-            if self.fan_out.is_done()
-                && matches!(self.transaction.phase(), TransactionPhase::Completing { .. })
-            {
-                if let Some(command) = self.transaction.acknowledged_so_far() {
-                    self.record_acknowledged(command);
-                }
-                break;
-            }
-        }
-        // The transaction stays active until its acknowledgements are in the table; otherwise the sweep would redeliver its decision.
-        while self.recording.is_some() {
-            tokio::select! {
-                Some(()) = OptionFuture::from(self.recording.as_mut()) => self.recording = None,
-                () = async { drop((&mut deposed).await) } => return,
-                () = &mut requested => {
-                    requested.set(inbox.received());
-                    self.answer_requests().await;
-                }
+            if self.handle(event).is_break() {
+                return;
             }
         }
     }
 
-    async fn answer_requests(&mut self) {
-        for acknowledged in self.inbox.take_acknowledgements() {
-            self.advance(acknowledged, self.shared.time.wall_clock()).await;
+    /// Whether nothing is left to wait for. The transaction stays active until its acknowledgements are in the table; otherwise the sweep
+    /// would redeliver its decision.
+    fn is_over(&mut self) -> bool {
+        if self.recording.is_some() {
+            return false;
         }
-        for inspector in self.inbox.take_inspectors() {
+        match self.transaction.phase() {
+            TransactionPhase::Ended { .. } => true,
+            // The remaining deliveries were left to the sweep, which should not redeliver to members that have acknowledged.
+            TransactionPhase::Completing { .. } if self.fan_out.is_done() => {
+                if let Some(command) = self.transaction.acknowledged_so_far() {
+                    self.record_acknowledged(command);
+                }
+                self.recording.is_none()
+            }
+            TransactionPhase::Preparing { .. }
+            | TransactionPhase::Deciding { .. }
+            | TransactionPhase::Completing { .. } => false,
+        }
+    }
+
+    /// Breaks if the task has to end.
+    fn handle(&mut self, event: TaskEvent) -> ControlFlow<()> {
+        // Outcomes are taken first, so that a vote that has arrived is not reported as missing.
+        self.take_outcomes();
+        match event {
+            TaskEvent::Input(input) => self.advance(input, self.shared.time.wall_clock()),
+            TaskEvent::InboxRequests => {
+                for request in self.active.inbox.take() {
+                    self.handle_request(request)?;
+                }
+            }
+            TaskEvent::Undecided(result) => {
+                self.answer(result);
+                return ControlFlow::Break(());
+            }
+            TaskEvent::VotesOverdue => self.mark_overdue_votes(),
+            TaskEvent::Outcomes => {}
+        }
+        ControlFlow::Continue(())
+    }
+
+    fn handle_request(&mut self, request: TaskRequest) -> ControlFlow<()> {
+        let now = self.shared.time.wall_clock();
+        match request {
+            TaskRequest::Input(input) => self.advance(input, now),
+            TaskRequest::Recorded(record) if self.is_preparing() => {
+                self.end_voting();
+                self.advance(TransactionInput::DecisionRecorded(record), now);
+            }
+            // The task's own proposal returns the same record.
+            TaskRequest::Recorded(_) => {}
             // The caller may have timed out.
-            let _ = inspector.send(self.progress());
+            TaskRequest::Inspect(inspector) => drop(inspector.send(self.progress())),
+            TaskRequest::Stop => return ControlFlow::Break(()),
         }
-        if self.inbox.take_abort() {
-            let now = self.shared.time.wall_clock();
-            self.advance(TransactionInput::AbortRequested, now).await;
-        }
+        ControlFlow::Continue(())
     }
 
     fn progress(&self) -> TransactionProgress {
@@ -275,7 +294,7 @@ impl TransactionTask {
         self.recording = Some(Box::pin(self.shared.proposer.propose_lazily(command)));
     }
 
-    async fn take_outcomes(&mut self) {
+    fn take_outcomes(&mut self) {
         let outcomes = self.fan_out.take();
         if outcomes.is_empty() {
             return;
@@ -287,7 +306,7 @@ impl TransactionTask {
                     if let TransactionInput::Voted { participant, .. } = &input {
                         self.voted_at.push((participant.clone(), arrived));
                     }
-                    self.advance(input, now).await;
+                    self.advance(input, now);
                 }
                 CallOutcome::VoteDelayed(member) if self.is_preparing() => self.mark_overdue(&member),
                 CallOutcome::VoteDelayed(_) => {}
@@ -295,98 +314,84 @@ impl TransactionTask {
         }
     }
 
-    async fn advance(&mut self, input: TransactionInput, now: Timestamp) {
+    fn advance(&mut self, input: TransactionInput, now: Timestamp) {
         let effects = self.transaction.step(input, now);
-        // Most replies have no effects.
-        if !effects.is_empty() {
-            self.carry_out(effects).await;
+        match self.effects.is_empty() {
+            true => self.effects = effects.into(),
+            false => self.effects.extend(effects),
         }
     }
 
-    async fn carry_out(&mut self, effects: Vec<TransactionEffect>) {
-        let tx = self.transaction.id();
-        let mut effects = effects.into_iter();
-        while let Some(effect) = effects.next() {
-            match effect {
-                TransactionEffect::Prepare {
-                    participant,
-                    operation,
-                } => self.fan_out.call(participant, MemberCall::Prepare { operation }),
-                TransactionEffect::Decide(proposal) => self.decide(proposal),
-                TransactionEffect::Answer(decision) => {
-                    tracing::debug!(transaction = %tx, %decision, "decided");
-                    self.answer(TransactionResult::Decided(decision));
-                    if effects.len() > 0 {
-                        // No caller waits for the deliveries, so the initiator's next transaction and other ready tasks go first. The
-                        // runtime polls its connections before it resumes this task.
-                        yield_now().await;
-                    }
-                }
-                TransactionEffect::AnswerMismatch { stored } => {
-                    self.answer(TransactionResult::Mismatch(stored));
-                }
-                TransactionEffect::Deliver {
-                    participant,
-                    decision,
-                } => self.fan_out.call(participant, MemberCall::Deliver { decision }),
-                TransactionEffect::RecordAcknowledged(command) => self.record_acknowledged(command),
-                TransactionEffect::Ignored(why) => tracing::trace!(transaction = %tx, ?why, "ignored"),
-                TransactionEffect::Alarm(violation) => {
-                    metrics::count_alarm(Alarm::DecisionChanged);
-                    tracing::error!(transaction = %tx, %violation, "a rule of the protocol was broken; nothing was changed");
-                }
+    async fn carry_out_effects(&mut self) {
+        while let Some(effect) = self.effects.pop_front() {
+            let is_answer = matches!(effect, TransactionEffect::Answer(_));
+            self.carry_out(effect);
+            if is_answer && !self.effects.is_empty() {
+                // No caller waits for the deliveries, so the initiator's next transaction and other ready tasks go first. The runtime
+                // polls its connections before it resumes this task.
+                yield_now().await;
             }
         }
     }
 
-    fn decide(&mut self, proposal: Proposal) {
-        // Missing votes cannot change the proposal.
+    fn carry_out(&mut self, effect: TransactionEffect) {
+        let tx = self.transaction.id();
+        match effect {
+            TransactionEffect::Prepare {
+                participant,
+                operation,
+            } => self.fan_out.call(participant, MemberCall::Prepare { operation }),
+            TransactionEffect::Decide(proposal) => self.decide(proposal),
+            TransactionEffect::Answer(decision) => {
+                tracing::debug!(transaction = %tx, %decision, "decided");
+                self.answer(TransactionResult::Decided(decision));
+            }
+            TransactionEffect::AnswerMismatch { stored } => self.answer(TransactionResult::Mismatch(stored)),
+            TransactionEffect::Deliver {
+                participant,
+                decision,
+            } => self.fan_out.call(participant, MemberCall::Deliver { decision }),
+            TransactionEffect::RecordAcknowledged(command) => self.record_acknowledged(command),
+            TransactionEffect::Ignored(why) => tracing::trace!(transaction = %tx, ?why, "ignored"),
+            TransactionEffect::Alarm(violation) => {
+                metrics::count_alarm(Alarm::DecisionChanged);
+                tracing::error!(transaction = %tx, %violation, "a rule of the protocol was broken; nothing was changed");
+            }
+        }
+    }
+
+    /// Cancels the requests for missing votes, which cannot change the decision.
+    fn end_voting(&mut self) {
         self.fan_out.cancel();
+        if let Some(slot) = &mut self.slot {
+            slot.end_voting();
+        }
+    }
+
+    fn decide(&mut self, proposal: Proposal) {
+        self.end_voting();
         if let Decision::Abort(AbortReason::DeadlinePassed { missing }) = &proposal.decision {
-            let voting_phase = self.deadline - self.started;
+            let voting_phase = self.deadline - self.active.started;
             let id = self.transaction.id();
             self.shared
                 .participants
                 .record_missing_votes(id, missing, voting_phase);
         }
-        let (shared, tx) = (Arc::clone(&self.shared), self.transaction.id());
+        let (shared, tx) = (&self.shared, self.transaction.id());
         let reports = self.transaction.reports();
-        if let Some(slot) = &mut self.slot {
-            slot.end_voting();
-        }
         let linger = linger(
-            self.started.elapsed(),
+            self.active.started.elapsed(),
             shared.usage.in_flight(),
             shared.usage.voting(),
         );
-        self.deciding = Some(Box::pin(async move {
-            match shared.decide(proposal, &reports, linger).await {
-                Ok(ProposalOutcome::Record(record)) => {
-                    TaskEvent::Input(TransactionInput::DecisionRecorded(record))
-                }
-                // Prepared members inquire, and get an Abort.
-                Ok(ProposalOutcome::Expired { watermark }) => {
-                    TaskEvent::Undecided(TransactionResult::Expired { watermark })
-                }
-                Ok(ProposalOutcome::Superseded(participants)) => {
-                    metrics::count_ignored_replies(Reply::Vote, IgnoredReply::Superseded, participants.len());
-                    tracing::info!(transaction = %tx, ?participants, "participants restarted after voting; requesting their votes again");
-                    TaskEvent::Input(TransactionInput::PromisesSuperseded { participants })
-                }
-                // The members in doubt inquire again.
-                Err(DriverError::Lost { .. }) => TaskEvent::Undecided(TransactionResult::PossiblyCommitted),
-                Err(error) => {
-                    tracing::info!(transaction = %tx, %error, "decision proposal failed; the next leader takes over");
-                    TaskEvent::Undecided(TransactionResult::Lost)
-                }
-            }
-        }));
+        let proposed = shared.decide(proposal, &reports, linger);
+        self.deciding = Some(Box::pin(proposed.map(move |outcome| proposal_event(tx, outcome))));
     }
 
     fn answer(&mut self, answer: TransactionResult) {
         if let (TransactionResult::Decided(decision), Some(_)) = (&answer, &self.slot) {
             self.fan_out.span().set("outcome", decision.outcome());
-            let took = self.started.elapsed();
+            let took = self.active.started.elapsed();
             metrics::record_decision_time(decision, took);
             let now = self.shared.time.wall_clock();
             self.shared.recent_decisions.record(now, decision, took);
@@ -394,16 +399,34 @@ impl TransactionTask {
         // Released first: the client may submit its next transaction as soon as it has the answer.
         self.release_slot();
         // The first answer is final; later ones can only repeat it.
-        self.answer.send_if_modified(|sent| {
-            let is_first = sent.is_none();
-            sent.get_or_insert(answer);
-            is_first
-        });
+        let _ = self.active.answer.set(answer);
     }
 
     fn release_slot(&mut self) {
         self.overdue_votes = OverdueVotes::default();
         self.slot = None;
+    }
+}
+
+/// Translates the outcome of a proposed decision.
+fn proposal_event(tx: TransactionId, outcome: Result<ProposalOutcome, DriverError>) -> TaskEvent {
+    match outcome {
+        Ok(ProposalOutcome::Record(record)) => TaskEvent::Input(TransactionInput::DecisionRecorded(record)),
+        // Prepared members inquire, and get an Abort.
+        Ok(ProposalOutcome::Expired { watermark }) => {
+            TaskEvent::Undecided(TransactionResult::Expired { watermark })
+        }
+        Ok(ProposalOutcome::Superseded(participants)) => {
+            metrics::count_ignored_replies(Reply::Vote, IgnoredReply::Superseded, participants.len());
+            tracing::info!(transaction = %tx, ?participants, "participants restarted after voting; requesting their votes again");
+            TaskEvent::Input(TransactionInput::PromisesSuperseded { participants })
+        }
+        // The members in doubt inquire again.
+        Err(DriverError::Lost { .. }) => TaskEvent::Undecided(TransactionResult::PossiblyCommitted),
+        Err(error) => {
+            tracing::info!(transaction = %tx, %error, "decision proposal failed; the next leader takes over");
+            TaskEvent::Undecided(TransactionResult::Lost)
+        }
     }
 }
 
@@ -423,6 +446,7 @@ impl Drop for TransactionTask {
         // This also runs after a panic, so that no initiator waits for ever and the id can be run again.
         self.release_slot();
         self.shared.running().remove(self.transaction.id());
+        self.answer(TransactionResult::Lost);
     }
 }
 

@@ -1,8 +1,9 @@
 //! Counts refusals and inquiries at the node that the caller reached, not at the leader that gets the forwarded call. Continues the traces
 //! of callers.
 
+use futures::TryFutureExt as _;
+use tonic::Request;
 use tonic::metadata::MetadataMap;
-use tonic::{Request, Response};
 use unanimo_proto::v1::{self, inquiry_answer::Answer};
 use unanimo_proto::{ErrorReason, reason_of};
 use unanimo_trace::{Span, TraceContext};
@@ -15,22 +16,23 @@ pub(super) fn is_forwarded(metadata: &MetadataMap) -> bool {
     metadata.contains_key(FORWARDED)
 }
 
-/// Answers a call in the trace of its caller, and counts the refusal if there is one.
-pub(super) async fn counted<Q, A, F>(
+/// Answers a call in the trace of its caller, and counts the refusal if there is one. Not `async`, because the future would then hold
+/// the request twice.
+pub(super) fn counted<Q, A, F>(
     call: Call,
     request: Request<Q>,
     answer: impl FnOnce(Request<Q>) -> F,
-) -> GrpcResult<A>
+) -> impl Future<Output = GrpcResult<A>>
 where
     F: Future<Output = GrpcResult<A>>,
 {
     let is_forwarded = is_forwarded(request.metadata());
     let caller = Span::remote(TraceContext::from_headers(request.metadata().as_ref()));
-    let reply: Result<Response<A>, _> = caller.scope(answer(request)).await;
-    if let (Err(error), false) = (&reply, is_forwarded) {
-        metrics::count_refusal(call, reason_of(error));
-    }
-    reply
+    caller.scope(answer(request)).inspect_err(move |error| {
+        if !is_forwarded {
+            metrics::count_refusal(call, reason_of(error));
+        }
+    })
 }
 
 /// Counts the answers of a call with inquiries. Refused inquiries also count as refusals.
