@@ -1,5 +1,6 @@
 //! Reservations: a promise is an ordinary commit, whose effect the service confirms or cancels after the decision.
 
+mod cancelled_call;
 mod hold_table;
 mod holds;
 mod journal;
@@ -63,7 +64,7 @@ pub trait Reservation: Send + Sync + 'static {
         operation: &Self::Operation,
     ) -> impl Future<Output = Result<Vote, BoxError>> + Send;
 
-    /// Applies the operation's visible effects.
+    /// Applies the operation's visible effects. Runs at read committed, whatever the server's default, and so takes no gap locks.
     ///
     /// # Errors
     ///
@@ -75,7 +76,7 @@ pub trait Reservation: Send + Sync + 'static {
         operation: &Self::Operation,
     ) -> impl Future<Output = Result<(), BoxError>> + Send;
 
-    /// Releases the resources that [`reserve`](Self::reserve) has reserved.
+    /// Releases the resources that [`reserve`](Self::reserve) has reserved. Runs at read committed, too.
     ///
     /// # Errors
     ///

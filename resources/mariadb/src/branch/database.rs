@@ -74,18 +74,19 @@ impl Database {
         );
         // Without autocommit, the server refuses to end an XA branch that another connection has prepared.
         let autocommit = u8::from(matches!(promises, Promises::Prepared));
-        // Read committed takes no gap locks, which would block other reservations. The idle timeout releases the rows if this machine
-        // fails during a decision.
-        let finishing = format!(
-            "set autocommit = {autocommit}, innodb_lock_wait_timeout = 10, lock_wait_timeout = 10, idle_transaction_timeout = {}, \
-             tx_isolation = 'read-committed'",
+        // The idle timeout releases the rows if this machine fails. Holds keep the server's isolation level, because they run the same
+        // `reserve` as operations, which may rely on gap locks.
+        let holds = format!(
+            "set autocommit = {autocommit}, innodb_lock_wait_timeout = 10, lock_wait_timeout = 10, idle_transaction_timeout = {}",
             TIMEOUT.as_secs()
         );
+        // Read committed takes no gap locks, which would block other reservations.
+        let finishing = format!("{holds}, tx_isolation = 'read-committed'");
         let pool =
             |settings, size: usize| Pool::new(Arc::clone(&target), names.clone(), settings, size.max(1));
         Self {
             branches: Branches::default(),
-            holds: pool(finishing.clone(), options.connections),
+            holds: pool(holds, options.connections),
             hold_expiry: HoldExpiry::new(
                 options.participant.clone(),
                 options.connections,

@@ -1,8 +1,9 @@
 //! Classifies the errors of the server: whether a retry may succeed, and whether the server may have executed the statement.
 
 use std::error::Error;
+use std::iter::successors;
 
-use mysql_async::{DriverError, ServerError};
+use mysql_async::{DriverError, IoError, ServerError};
 use unanimo_core::{BUSY, error_chain};
 use unanimo_participant::ResourceError;
 use unanimo_participant::shared_journal::UNREGISTERED;
@@ -51,14 +52,12 @@ impl Failure {
     pub(crate) fn of_operation(error: BoxError) -> Self {
         let mut cause: Option<&(dyn Error + 'static)> = Some(&*error);
         while let Some(one) = cause {
-            if let Some(of_driver) = one.downcast_ref::<mysql_async::Error>() {
-                return match classify(of_driver) {
-                    ErrorClass::Unavailable => Self::Unavailable(error),
-                    ErrorClass::Busy => Self::Busy(text(of_driver)),
-                    ErrorClass::Refused => Self::Refused(text(of_driver)),
-                };
+            match classify(one) {
+                Some(ErrorClass::Unavailable) => return Self::Unavailable(error),
+                Some(ErrorClass::Busy) => return Self::Busy(text(one)),
+                Some(ErrorClass::Refused) => return Self::Refused(text(one)),
+                None => cause = one.source(),
             }
-            cause = one.source();
         }
         Self::Refused(error_chain(&*error))
     }
@@ -116,9 +115,11 @@ enum ErrorClass {
     Unavailable,
 }
 
-fn classify(error: &mysql_async::Error) -> ErrorClass {
-    match error {
-        mysql_async::Error::Server(error) => match error.code {
+/// Classifies the cause inside an error of the driver. The driver's error itself may be missing from a chain, because wrappers such as
+/// `anyhow` and `#[error(transparent)]` forward to its cause.
+fn classify(cause: &(dyn Error + 'static)) -> Option<ErrorClass> {
+    if let Some(error) = cause.downcast_ref::<ServerError>() {
+        return Some(match error.code {
             // Lock timeout, deadlock, a row that has changed since it was read, a statement that took too long or was killed.
             1205 | 1213 | 1020 | 1969 | 1317 => ErrorClass::Busy,
             // A resource is exhausted: connections (in total or per user), prepared statements, locks, transactions, memory or disk space.
@@ -127,22 +128,25 @@ fn classify(error: &mysql_async::Error) -> ErrorClass {
             // a commit is unknown.
             1053 | 1927 | 1290 | 1836 | 1047 | 1180 => ErrorClass::Unavailable,
             _ => ErrorClass::Refused,
-        },
-        mysql_async::Error::Io(_)
-        | mysql_async::Error::Driver(
-            DriverError::ConnectionClosed
-            | DriverError::PacketOutOfOrder
-            | DriverError::UnexpectedPacket { .. },
-        ) => ErrorClass::Unavailable,
-        // Other errors come from the service's code, such as a value that cannot be converted.
-        _ => ErrorClass::Refused,
+        });
     }
+    // Other errors of the driver come from the service's code, such as a value that cannot be converted.
+    let is_broken = matches!(
+        cause.downcast_ref(),
+        Some(
+            DriverError::ConnectionClosed
+                | DriverError::PacketOutOfOrder
+                | DriverError::UnexpectedPacket { .. }
+        )
+    );
+    (is_broken || cause.is::<IoError>()).then_some(ErrorClass::Unavailable)
 }
 
-fn text(error: &mysql_async::Error) -> String {
-    match error {
-        mysql_async::Error::Server(ServerError { code, message, .. }) => format!("{message} ({code})"),
-        other => error_chain(other),
+fn text(error: &(dyn Error + 'static)) -> String {
+    let mut causes = successors(Some(error), |&one| one.source());
+    match causes.find_map(|one| one.downcast_ref()) {
+        Some(ServerError { code, message, .. }) => format!("{message} ({code})"),
+        None => error_chain(error),
     }
 }
 

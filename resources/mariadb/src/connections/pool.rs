@@ -3,6 +3,7 @@
 //! Only [`Lease::give_back`] returns a connection to the pool. A lease that is dropped closes its connection. Unlike the driver's own pool,
 //! this pool never resets connections, because a reset after `XA PREPARE` loses the commit.
 
+use std::ops::{Deref, DerefMut};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -32,10 +33,40 @@ struct IdleConnection {
     begun: Option<Instant>,
 }
 
+/// The connection of a [`Lease`]. Detects a statement whose future was dropped before its reply: each later statement would receive the
+/// reply of its predecessor.
+pub(crate) struct CheckedConnection {
+    connection: Conn,
+    /// The driver's own flag is cleared by the next statement.
+    was_cancelled: bool,
+}
+
+impl CheckedConnection {
+    /// Whether the connection is open, and the next statement gets its own reply.
+    pub(crate) fn is_usable(&self) -> bool {
+        !self.was_cancelled && !self.connection.is_disconnected()
+    }
+}
+
+impl Deref for CheckedConnection {
+    type Target = Conn;
+
+    fn deref(&self) -> &Conn {
+        &self.connection
+    }
+}
+
+impl DerefMut for CheckedConnection {
+    fn deref_mut(&mut self) -> &mut Conn {
+        self.was_cancelled |= self.connection.is_disconnected();
+        &mut self.connection
+    }
+}
+
 /// A connection in use. Dropping it closes the connection.
 pub(crate) struct Lease {
     /// Shared with the running operation, which locks it.
-    pub(crate) connection: Arc<AsyncMutex<Conn>>,
+    pub(crate) connection: Arc<AsyncMutex<CheckedConnection>>,
     /// The connection id that the server assigned.
     pub(crate) id: u32,
     /// The server's version.
@@ -45,7 +76,8 @@ pub(crate) struct Lease {
     /// Whether the next SQL transaction was begun in advance, and its guard savepoint is set.
     pub(crate) has_begun: bool,
     idle: Arc<Mutex<Vec<IdleConnection>>>,
-    permit: OwnedSemaphorePermit,
+    /// The connection counts towards the size of the pool while a clone exists.
+    pub(super) permit: Arc<OwnedSemaphorePermit>,
 }
 
 /// Why no connection was leased.
@@ -87,11 +119,14 @@ impl Pool {
         Ok(Lease {
             id: connection.id(),
             version: connection.server_version(),
-            connection: Arc::new(AsyncMutex::new(connection)),
+            connection: Arc::new(AsyncMutex::new(CheckedConnection {
+                connection,
+                was_cancelled: false,
+            })),
             is_new,
             has_begun: begun.is_some_and(|begun| begun.elapsed() < MAX_UNCHECKED_IDLE),
             idle: Arc::clone(&self.idle),
-            permit,
+            permit: Arc::new(permit),
         })
     }
 
@@ -112,10 +147,11 @@ impl Lease {
     /// Returns the connection to the pool. The connection must have no open transaction, except one that was begun in advance. If an
     /// operation has kept a handle, the connection is not reused, and closes with the last handle.
     pub(crate) fn give_back(self) {
-        if let Some(connection) = Arc::into_inner(self.connection) {
+        let connection = Arc::into_inner(self.connection).map(AsyncMutex::into_inner);
+        if let Some(CheckedConnection { connection, .. }) = connection.filter(CheckedConnection::is_usable) {
             let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
             idle.push(IdleConnection {
-                connection: connection.into_inner(),
+                connection,
                 begun: self.has_begun.then(Instant::now),
             });
         }
@@ -127,7 +163,7 @@ impl Lease {
     pub(crate) async fn close(self) {
         if let Some(connection) = Arc::into_inner(self.connection) {
             // A failed disconnect does not matter: the server notices the closed connection.
-            let _ = connection.into_inner().disconnect().await;
+            let _ = connection.into_inner().connection.disconnect().await;
         }
     }
 }

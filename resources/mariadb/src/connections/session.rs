@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use mysql_async::prelude::{FromRow, Queryable as _};
-use mysql_async::{Conn, Params, Row};
-use tokio::sync::OwnedMutexGuard;
+use mysql_async::{Params, Row};
+use tokio::sync::{OwnedMutexGuard, OwnedSemaphorePermit};
 use unanimo_participant::TransactionId;
 
 use super::failure::Failure;
-use super::pool::Lease;
+use super::pool::{CheckedConnection, Lease};
 use super::sql::Sql;
 
 /// Begins an SQL transaction.
@@ -157,6 +157,16 @@ impl Session {
         self.lease.id
     }
 
+    /// Keeps the connection's slot in the pool taken, even after this session is dropped.
+    pub(crate) fn permit(&self) -> Arc<OwnedSemaphorePermit> {
+        Arc::clone(&self.lease.permit)
+    }
+
+    /// Whether this library can run statements: the operation has neither kept its [`Sql`] nor cancelled a statement.
+    pub(crate) fn is_usable(&self) -> bool {
+        self.connection().is_ok()
+    }
+
     /// Whether an operation still holds its [`Sql`].
     pub(crate) fn is_shared(&self) -> bool {
         Arc::strong_count(&self.lease.connection) > 1
@@ -172,9 +182,15 @@ impl Session {
         self.lease.close().await;
     }
 
-    fn connection(&self) -> Result<OwnedMutexGuard<Conn>, Failure> {
+    fn connection(&self) -> Result<OwnedMutexGuard<CheckedConnection>, Failure> {
         let connection = Arc::clone(&self.lease.connection).try_lock_owned();
-        connection.map_err(|_| Failure::Leaked)
+        let connection = connection.map_err(|_| Failure::Leaked)?;
+        match connection.is_usable() {
+            true => Ok(connection),
+            false => Err(Failure::Unavailable(
+                "the connection is closed, or a statement on it was cancelled in flight".into(),
+            )),
+        }
     }
 }
 

@@ -6,13 +6,19 @@ use mysql_async::Conn;
 use tokio::sync::OwnedMutexGuard;
 use unanimo_participant::TransactionId;
 
+use super::pool::CheckedConnection;
+
 /// The SQL transaction in which an operation runs, as a connection of [`mysql_async`]. Its
 /// [`Queryable`](mysql_async::prelude::Queryable) has the methods for queries.
 ///
 /// The operation must neither end the transaction nor keep this value after its return: in both cases the vote is No. Statements such as
 /// `CREATE TABLE` and `TRUNCATE` also end the transaction.
+///
+/// If the future of a statement is dropped before its reply, as by `timeout` or `select!`, the operation has to return: the driver would
+/// give that reply to the next statement. The library then closes the connection, and never votes Yes. It cannot detect further statements
+/// that use the same borrow of the [`Conn`].
 pub struct Sql {
-    pub(crate) connection: OwnedMutexGuard<Conn>,
+    pub(crate) connection: OwnedMutexGuard<CheckedConnection>,
     pub(crate) transaction: TransactionId,
 }
 

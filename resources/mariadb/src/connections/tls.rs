@@ -35,7 +35,8 @@ pub enum TlsError {
 /// TLS settings for these options; none without TLS.
 pub(crate) fn tls(opts: &Opts, url: &str, issuers: Option<&Path>) -> Result<Option<SslOpts>, TlsError> {
     let settings = url.rsplit_once('?').map_or("", |(_, settings)| settings);
-    let is_switched_off = settings.split('&').any(|setting| setting == "require_ssl=false");
+    let has = |wanted| settings.split('&').any(|setting| setting == wanted);
+    let is_switched_off = has("require_ssl=false");
     let chosen = opts.ssl_opts().cloned();
     // Other machines cannot read the traffic of the loopback interface.
     if opts.socket().is_some() || is_switched_off || (chosen.is_none() && is_local(opts.ip_or_hostname())) {
@@ -44,7 +45,12 @@ pub(crate) fn tls(opts: &Opts, url: &str, issuers: Option<&Path>) -> Result<Opti
     // The driver uses the process's default cryptographic provider, and panics if several are compiled in and none is the default. This
     // call fails harmlessly if a default is already set.
     let _ = ring().install_default();
-    let chosen = chosen.unwrap_or_default();
+    // The driver ignores both parameters unless the URL also has `require_ssl=true`.
+    let chosen = chosen.unwrap_or_else(|| {
+        SslOpts::default()
+            .with_danger_accept_invalid_certs(has("verify_ca=false"))
+            .with_danger_skip_domain_validation(has("verify_identity=false"))
+    });
     let chosen = match issuers {
         Some(file) => {
             check(file)?;
@@ -129,6 +135,30 @@ mod tests {
             ("mysql://a:b@db.example/shop?socket=/run/mysqld.sock", false),
         ] {
             assert_eq!(checks(url), expected, "{url}");
+        }
+    }
+
+    #[test]
+    fn checks_are_relaxed_only_on_request() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(
+            &file,
+            "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n",
+        )
+        .unwrap();
+        for (settings, expected) in [
+            ("", (false, false)),
+            ("?verify_identity=true&verify_ca=true", (false, false)),
+            ("?verify_identity=false", (true, false)),
+            ("?verify_ca=false", (false, true)),
+            ("?require_ssl=true&verify_identity=false", (true, false)),
+        ] {
+            let url = format!("mysql://a:b@db.example/shop{settings}");
+            let chosen = tls(&Opts::from_url(&url).unwrap(), &url, Some(file.path()))
+                .unwrap()
+                .unwrap();
+            let skipped = (chosen.skip_domain_validation(), chosen.accept_invalid_certs());
+            assert_eq!(skipped, expected, "{url}");
         }
     }
 }

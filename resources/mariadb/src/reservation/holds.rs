@@ -13,16 +13,20 @@ use unanimo_core::{Hold, HoldId, Vote};
 use unanimo_participant::database::{HoldExpiry, HoldSearch};
 use unanimo_participant::{Bytes, ResourceError, TransactionId};
 
+use super::cancelled_call::kill_if_cancelled;
 use super::{End, Reservation, Reservations, hold_table, unreadable};
 use crate::branch::database::{BATCH, Database};
 use crate::check::{create_table, with_check_timeout};
-use crate::connections::deadline::{unavailable, with_timeout};
+use crate::connections::deadline::unavailable;
 use crate::connections::failure::{BoxError, Failure};
 use crate::connections::session::{BEGIN, RELEASE_GUARD, ROLLBACK};
 use crate::connections::sql::Sql;
 
 /// The columns that [`hold_table::lock`] reads.
 type Row = (Vec<u8>, Option<String>, bool);
+
+/// Makes the next SQL transaction take no gap locks, which would block other reservations.
+const READ_COMMITTED: &str = "set transaction isolation level read committed";
 
 /// Holds of a service's customers, which reserve resources before an order. Clones share their connections.
 ///
@@ -103,7 +107,7 @@ impl<R: Reservation> Holds<R> {
         let Reservations { database, service } = &self.reservations;
         let names = database.names();
         let (session, _) = database.begin_hold::<mysql_async::Row>(BEGIN).await?;
-        let voted = with_timeout(async {
+        let voted = kill_if_cancelled(database, &session, async {
             // Locks the hold's row before the service's rows, in the same order as `release_hold`, so that the two cannot deadlock.
             let insert = hold_table::insert(names, hold, bytes, time);
             let vote = match session.change(&insert, Params::Empty).await? {
@@ -246,7 +250,10 @@ impl<R: Reservation> Reservations<R> {
     async fn end_expired(&self) -> Result<HoldSearch, ResourceError> {
         let database = &self.database;
         let find = async {
-            let list = format!("{}; commit", hold_table::overdue(database.names(), BATCH));
+            let list = format!(
+                "{READ_COMMITTED}; {}; commit",
+                hold_table::overdue(database.names(), BATCH)
+            );
             let (session, overdue) = database.begin_hold::<(String, Option<String>)>(&list).await?;
             session.end();
             Ok::<Vec<HoldId>, ResourceError>(overdue.into_iter().filter_map(expired_hold_id).collect())
@@ -265,9 +272,10 @@ impl<R: Reservation> Reservations<R> {
         may_end: fn(Hold) -> bool,
     ) -> Result<Result<bool, Failure>, ResourceError> {
         let database = &self.database;
-        let begin = format!("{BEGIN}; {}", hold_table::lock(database.names(), hold));
-        let (session, found) = database.begin_hold::<Row>(&begin).await?;
-        let ended = with_timeout(async {
+        let begin = format!("{READ_COMMITTED}; {BEGIN}");
+        let (session, _) = database.begin_hold::<Row>(&begin).await?;
+        let ended = kill_if_cancelled(database, &session, async {
+            let found: Vec<Row> = session.rows(&hold_table::lock(database.names(), hold)).await?;
             let found = found.into_iter().next().map(read).transpose();
             let Some((operation, state)) = found.map_err(Failure::of_operation)? else {
                 session.run("commit").await?;

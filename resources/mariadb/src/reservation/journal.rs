@@ -253,9 +253,12 @@ impl ReservationJournal {
         let promised = with_timeout(promising).await?;
         let reason = match promised {
             Ok(positions) => {
+                // Without a row, the reply belongs to a statement of the operation, which has cancelled an earlier one.
+                let &(position, _) = positions
+                    .first()
+                    .ok_or_else(|| unavailable("the reply to the promise has no position"))?;
                 call.finish(None);
                 session.end();
-                let position = positions.first().map_or(0, |(position, _)| *position);
                 return Ok(Promise::Yes(
                     self.database.journal().record_promise(&liveness, position),
                 ));
@@ -286,15 +289,31 @@ impl ReservationJournal {
         transaction: TransactionId,
     ) -> Result<Preparation, ResourceError> {
         let reason = failure.into_reason()?;
-        // Uses the operation's own connection, because the connections for decisions may be busy for seconds.
-        let refuse = tables::refuse(self.database.names(), transaction);
-        let is_promised: Vec<bool> = try_with_timeout(session.rows(&refuse)).await?;
-        session.end();
+        let is_promised = self.roll_back_and_find_promise(session, transaction).await?;
         call.finish(None);
-        match is_promised.contains(&true) {
+        match is_promised {
             true => Err(ResourceError::elsewhere()),
             false => Ok(Preparation::No { reason }),
         }
+    }
+
+    /// Returns whether another process has promised the transaction.
+    async fn roll_back_and_find_promise(
+        &self,
+        session: Session,
+        transaction: TransactionId,
+    ) -> Result<bool, ResourceError> {
+        let refuse = tables::refuse(self.database.names(), transaction);
+        // Prefers the operation's own connection, because the connections for decisions may be busy for seconds.
+        if session.is_usable() {
+            let is_promised: Vec<bool> = try_with_timeout(session.rows(&refuse)).await?;
+            session.end();
+            return Ok(is_promised.contains(&true));
+        }
+        let connection = session.connection_id();
+        drop(session);
+        self.database.end_connection(connection).await?;
+        Ok(self.database.execute::<bool>(&refuse).await?.contains(&true))
     }
 
     async fn find_in_journal(&self, transaction: TransactionId) -> Result<Lookup, ResourceError> {

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use futures::future::join_all;
+use mysql_async::prelude::Queryable as _;
 use tokio::time::Instant;
 use unanimo_core::Operation;
 use unanimo_mariadb::{HoldId, Holds, Vote};
@@ -297,4 +298,82 @@ async fn settling_a_lost_reservation_ends_the_promise_of_its_holds() {
     }
     world.wait_until("select count(*) = 0 from unanimo_holds").await;
     assert_eq!(world.lamps().await, (0, 0));
+}
+
+/// `reserve` may rely on gap locks, which read committed does not take.
+#[tokio::test]
+async fn a_hold_is_reserved_at_the_isolation_level_of_operations() {
+    let world = World::new("hold_isolation").await;
+    let manager = world.reserving().await;
+    let holds = manager.holds().await.unwrap();
+    let script = Script::new(&["insert into sold values (@@tx_isolation)"]).bytes();
+    yes(&manager, 1, script.clone()).await;
+    for hold in [id("a"), id("b")] {
+        assert_eq!(holds.hold(&hold, script.clone(), HOUR).await.unwrap(), Vote::Yes);
+        assert!(holds.release(&hold).await.unwrap());
+    }
+    assert_eq!(
+        world.rows::<String>("select item from sold").await,
+        ["REPEATABLE-READ"; 3]
+    );
+}
+
+#[tokio::test]
+async fn the_release_of_a_hold_locks_no_gap() {
+    let world = World::new("hold_gaps").await;
+    let holds = world.reserving().await.holds().await.unwrap();
+    let cancel = [
+        "select * from stock for update",
+        "do get_lock('hold_gaps', 0)",
+        HANG,
+    ];
+    let script = Script {
+        cancel: cancel.map(str::to_owned).into(),
+        ..Script::default()
+    };
+    let hold = id("a");
+    assert_eq!(holds.hold(&hold, script.bytes(), HOUR).await.unwrap(), Vote::Yes);
+    let insert = async {
+        world
+            .wait_until("select is_used_lock('hold_gaps') is not null")
+            .await;
+        world
+            .run("set innodb_lock_wait_timeout = 0; insert into stock values ('mat', 1)")
+            .await;
+    };
+    tokio::select! {
+        ended = holds.release(&hold) => panic!("{ended:?}"),
+        () = insert => {}
+    }
+}
+
+#[tokio::test]
+async fn a_cancelled_call_leaves_no_session_waiting_at_the_server() {
+    let world = World::new("cancelled_holds").await;
+    let holds = world.reserving().await.holds().await.unwrap();
+    let update =
+        "set statement innodb_lock_wait_timeout = 3600 for update stock set free = free where item = 'lamp'";
+    let script = Script {
+        cancel: vec![update.to_owned()],
+        ..Script::new(&[update])
+    };
+    let (held, other) = (id("held"), id("other"));
+    assert_eq!(holds.hold(&held, script.bytes(), HOUR).await.unwrap(), Vote::Yes);
+    let mut rival = world.connect().await;
+    rival
+        .query_drop("begin; select * from stock for update")
+        .await
+        .unwrap();
+    let waiting = |count| {
+        format!(
+            "select count(*) = {count} from information_schema.processlist where db = database() and info like 'set statement%'"
+        )
+    };
+    let (both, none) = (waiting(2), waiting(0));
+    tokio::select! {
+        ended = holds.hold(&other, script.bytes(), HOUR) => panic!("{ended:?}"),
+        ended = holds.release(&held) => panic!("{ended:?}"),
+        () = world.wait_until(&both) => {}
+    }
+    world.wait_until(&none).await;
 }

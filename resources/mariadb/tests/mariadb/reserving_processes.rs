@@ -13,7 +13,8 @@ use unanimo_participant::shared_journal::{Lookup, Promise, SharedJournal};
 use unanimo_participant::{Bytes, Preparation, ResourceError, ResourceManager as _};
 
 use crate::support::{
-    Script, Scripts, TIMEOUT, World, connect_with_retry, start_server, take_lamp, transaction,
+    CANCEL, EXPECT_ONE_ROW, Script, Scripts, TIMEOUT, World, connect_with_retry, start_server, take_lamp,
+    transaction,
 };
 
 const REQUEST: RequestHash = RequestHash::from_bytes([7; 32]);
@@ -415,4 +416,17 @@ async fn a_heartbeat_shows_the_position_of_another_process() {
     assert_eq!(attend().await, synced);
     assert!(matches!(second.promise(1).await, Promise::Yes(_)));
     assert!(attend().await > synced);
+}
+
+#[tokio::test]
+async fn a_no_after_a_cancelled_statement_keeps_its_reason() {
+    let world = World::new("cancelled_no").await;
+    let process = ReservingProcess::start(&world, "127.0.0.1:1").await;
+    let script = Script::new(&["do 1", CANCEL, EXPECT_ONE_ROW]).bytes();
+    let voted = process.manager.prepare(transaction(1), script).await.unwrap();
+    assert!(
+        matches!(&voted, Preparation::No { reason } if reason == "no row has changed"),
+        "{voted:?}"
+    );
+    process.hold(2).await;
 }

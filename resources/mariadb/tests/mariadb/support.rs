@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{LazyLock, Mutex};
 use std::time::Duration;
 
+use futures::FutureExt as _;
 use local_processes::MariaDbServer;
 use metrics_util::debugging::{DebugValue, Snapshotter};
 use mysql_async::Conn;
@@ -54,6 +55,16 @@ pub(crate) struct World {
 /// A script entry that makes the service hang instead of running a statement.
 pub(crate) const HANG: &str = "hang";
 
+/// A script entry that drops the future of a statement before its reply.
+pub(crate) const CANCEL: &str = "cancel";
+/// A script entry that fails unless the previous statement has changed one row.
+pub(crate) const EXPECT_ONE_ROW: &str = "expect one row";
+
+/// Hides the type of an error, as `anyhow` does.
+#[derive(Debug, thiserror::Error)]
+#[error(transparent)]
+pub(crate) struct Transparent(pub(crate) BoxError);
+
 /// An operation in these tests: the statements of each method. An XA transaction runs those of `reserve`.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 pub(crate) struct Script {
@@ -81,7 +92,12 @@ impl Script {
             if statement == HANG {
                 std::future::pending::<()>().await;
             }
-            let done = sql.query_drop(statement.as_str()).await;
+            let done = match statement.as_str() {
+                CANCEL => sql.query_drop("do sleep(1)").now_or_never().unwrap_or(Ok(())),
+                EXPECT_ONE_ROW if sql.affected_rows() == 1 => Ok(()),
+                EXPECT_ONE_ROW => return Ok(Vote::no("no row has changed")),
+                statement => sql.query_drop(statement).await,
+            };
             if !self.ignores_errors {
                 done?;
             }

@@ -10,7 +10,8 @@ use unanimo_mariadb::{BoxError, MariaDb, Sql, Vote};
 use unanimo_participant::{Bytes, Preparation, ResourceError, ResourceManager};
 
 use crate::support::{
-    Script, TIMEOUT, World, abort, commit, connect_with_retry, connect_xa, take_lamp, transaction, vote, yes,
+    CANCEL, EXPECT_ONE_ROW, Script, TIMEOUT, Transparent, World, abort, commit, connect_with_retry,
+    connect_xa, no, take_lamp, transaction, vote, yes,
 };
 
 const TAKE: &str = "update stock set free = free - 1 where item = 'lamp'";
@@ -248,4 +249,56 @@ async fn a_snapshot_isolation_conflict_is_a_retryable_no() {
             "{vote:?}"
         );
     }
+}
+
+/// The driver gives the reply of a cancelled statement to the next one, and so on for as long as the connection lives.
+#[tokio::test]
+async fn a_cancelled_statement_is_no_yes_and_its_connection_is_not_reused() {
+    async fn check(world: &World, manager: impl ResourceManager) {
+        let scripts: [&[&str]; 3] = [
+            &[TAKE, CANCEL],
+            &[TAKE, CANCEL, "do 1"],
+            &["do 1", CANCEL, EXPECT_ONE_ROW],
+        ];
+        for (number, script) in (1..).step_by(2).zip(scripts) {
+            let voted = manager
+                .prepare(transaction(number), Script::new(script).bytes())
+                .await;
+            let voted = match voted {
+                Ok(Preparation::Yes { redo }) => manager.vote(transaction(number), redo).await,
+                refused => refused,
+            };
+            assert!(!matches!(voted, Ok(Preparation::Yes { .. })), "{script:?}");
+            abort(&manager, number, None).await;
+            let redo = yes(&manager, number + 1, Script::new(&[TAKE, EXPECT_ONE_ROW]).bytes()).await;
+            commit(&manager, number + 1, redo).await;
+        }
+        assert_eq!(world.lamps().await, (17, 0));
+    }
+    let reserving = World::new("cancelled_reserve").await;
+    check(&reserving, reserving.reserving().await).await;
+    let xa = World::new("cancelled_xa").await;
+    check(&xa, xa.xa().await).await;
+}
+
+#[tokio::test]
+async fn errors_are_classified_behind_a_transparent_wrapper() {
+    let world = World::new("transparent").await;
+    let manager = connect_xa(world.options()).await;
+    let manager = manager.operation_bytes(async |mut sql: Sql, statement: Bytes| {
+        let done = sql.query_drop(&statement[..]).await;
+        done.map_err(|error| Transparent(error.into()))?;
+        Ok(Vote::Yes)
+    });
+    let signal = |code| {
+        Bytes::from(format!(
+            "signal sqlstate '45000' set mysql_errno = {code}, message_text = 'text'"
+        ))
+    };
+    assert_eq!(no(&manager, 1, signal(1205)).await, "busy: text (1205)");
+    assert_eq!(no(&manager, 2, signal(1062)).await, "text (1062)");
+    let lost = manager
+        .prepare(transaction(3), "kill connection_id()".into())
+        .await;
+    assert!(matches!(lost, Err(ResourceError::Unavailable { .. })), "{lost:?}");
 }

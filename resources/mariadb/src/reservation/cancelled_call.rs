@@ -1,0 +1,59 @@
+//! Kills the connection of a cancelled call for a hold. Such calls run in request handlers, which are dropped when their client gives up.
+//!
+//! The server does not notice a closed socket while it waits for a row lock. Abandoned sessions would keep their locks, and exceed the
+//! pool's limit until they fill the server.
+
+use std::sync::Arc;
+
+use tokio::runtime::Handle;
+use unanimo_core::error_chain;
+use unanimo_participant::ResourceError;
+
+use crate::branch::database::Database;
+use crate::connections::deadline::with_timeout;
+use crate::connections::session::Session;
+
+/// Runs statements of this session. Kills its connection if they time out, or if this future is dropped.
+pub(super) async fn kill_if_cancelled<T>(
+    database: &Arc<Database>,
+    session: &Session,
+    statements: impl Future<Output = T>,
+) -> Result<T, ResourceError> {
+    let mut guard = KillOnDrop {
+        database,
+        session: Some(session),
+    };
+    let done = with_timeout(statements).await?;
+    guard.session = None;
+    Ok(done)
+}
+
+struct KillOnDrop<'a> {
+    database: &'a Arc<Database>,
+    /// None once the statements have ended.
+    session: Option<&'a Session>,
+}
+
+impl Drop for KillOnDrop<'_> {
+    fn drop(&mut self) {
+        let (Some(session), Ok(runtime)) = (self.session, Handle::try_current()) else {
+            return;
+        };
+        let (database, connection, permit) = (
+            Arc::clone(self.database),
+            session.connection_id(),
+            session.permit(),
+        );
+        runtime.spawn(async move {
+            // Held until the session has ended, so that the pool bounds these tasks and their connections.
+            let _permit = permit;
+            if let Err(error) = database.end_connection(connection).await {
+                tracing::debug!(
+                    connection,
+                    error = error_chain(&error),
+                    "abandoned session not killed"
+                );
+            }
+        });
+    }
+}
