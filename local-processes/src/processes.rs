@@ -272,7 +272,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let mut processes = processes(
             folder.path(),
-            &[("lasting", "cat"), ("broken", "echo no; exit 1")],
+            &[("running", "cat"), ("broken", "echo no; exit 1")],
         );
         let error = processes.wait_until_ready(TIMEOUT, never).await.unwrap_err();
         assert_eq!(error.to_string(), "broken exited on its own: exit status: 1");

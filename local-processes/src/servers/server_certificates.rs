@@ -15,13 +15,19 @@ issue() {
     openssl x509 -req -in $1.csr -CA root.crt -CAkey root.key -set_serial $2 -days 36500 -extfile extensions -out $1.crt
 }
 root root; root other; issue server 1; issue client 2
+own="-key server.key -subj /CN=localhost -days 36500"
+openssl req -x509 $own -out authority.crt
+# OpenSSL 3.2 and later need the option for version 1, which earlier releases lack.
+openssl req -x509v1 -config /dev/null $own -out version1.crt 2>/dev/null || openssl x509 -req -in server.csr -signkey server.key -out version1.crt
+chmod a+r authority.crt version1.crt
 mkdir trusted mutual strange
 cp root.crt trusted/ca.crt; cp other.crt strange/ca.crt
 cp root.crt mutual/ca.crt; cp client.crt mutual/tls.crt; cp client.key mutual/tls.key
 "#;
 
 /// Makes the files `root.crt`, `server.crt` and `server.key` for a server at `localhost`, and folders for its clients: `trusted` has the
-/// root CA, `mutual` also has a client certificate, and `strange` has only an unrelated CA.
+/// root CA, `mutual` also has a client certificate, and `strange` has only an unrelated CA. `authority.crt` and `version1.crt` are
+/// self-signed certificates for the server's key that rustls refuses.
 pub fn make_certificates(folder: &Path) -> Result<(), ServerError> {
     let mut script = Command::new("/bin/sh");
     run("openssl", script.args(["-c", SCRIPT]).current_dir(folder))

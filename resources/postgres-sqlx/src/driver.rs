@@ -2,6 +2,7 @@
 
 use std::error::Error;
 
+use sqlx::error::DatabaseError;
 use sqlx::postgres::PgDatabaseError;
 use sqlx::{ConnectOptions as _, Connection as _, Executor as _, PgConnection, Row as _};
 use tokio::time::timeout;
@@ -65,21 +66,30 @@ impl Driver for Sqlx {
     }
 
     fn cause<'a>(error: &'a (dyn Error + 'static)) -> Option<Cause<'a>> {
-        match error.downcast_ref::<sqlx::Error>()? {
-            sqlx::Error::Database(refusal) => Some(Cause::Server {
+        if let Some(refusal) = database_error(error) {
+            return Some(Cause::Server {
                 code: refusal.code().unwrap_or_default(),
                 message: refusal.message(),
                 table: refusal.table(),
-            }),
+            });
+        }
+        match error.downcast_ref::<sqlx::Error>()? {
             sqlx::Error::Io(_) | sqlx::Error::Tls(_) | sqlx::Error::Protocol(_) => Some(Cause::Connection),
             _ => None,
         }
     }
 
     fn routine<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a str> {
-        let refusal = error.downcast_ref::<sqlx::Error>()?.as_database_error()?;
-        refusal.try_downcast_ref::<PgDatabaseError>()?.routine()
+        database_error(error)?
+            .try_downcast_ref::<PgDatabaseError>()?
+            .routine()
     }
+}
+
+/// The server's error, in the driver's error or by itself: wrappers such as `anyhow` and `#[error(transparent)]` expose only the latter.
+fn database_error<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a (dyn DatabaseError + 'static)> {
+    let bare = error.downcast_ref::<Box<dyn DatabaseError>>().map(Box::as_ref);
+    bare.or_else(|| error.downcast_ref::<sqlx::Error>()?.as_database_error())
 }
 
 /// Connects to a single host.

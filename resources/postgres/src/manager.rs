@@ -110,12 +110,12 @@ impl<D: Driver> PostgresManager<D> {
         // Creates the service's driver here, so that an unsupported connection string is reported before the first operation.
         let driver = D::new(trust.as_ref())?;
         let checks_client = target.enable_dead_client_detection(&first).await?;
+        // Not pooled, because it lacks these settings: if this machine failed, its session would stay for hours.
+        drop(first);
         let for_operations = target.connect(&driver).await?;
         let operations = Pool::new(driver, target.clone(), options.connections);
         operations.add(for_operations);
         let pool = Pool::new(own_driver, target, options.finishing_connections);
-        // The participant's start uses this connection.
-        pool.add(first);
         let server = Arc::new(Server::new(names, pool));
         if options.shares_journal {
             server.connect_for_records().await?;

@@ -44,8 +44,8 @@ pub struct PostgresOptions {
     /// seconds.
     pub idle_timeout: Duration,
     /// The role that prepares and ends all transactions (`SET ROLE`), and owns the objects that operations create. Required if the user
-    /// in the connection string may change, because only the role that has prepared a transaction, or a superuser, can end it. Default
-    /// none.
+    /// in the connection string may change, because only the role that has prepared a transaction, or a superuser, can end it. Each
+    /// user also needs `pg_signal_backend`, to end the sessions that its predecessor has left. Default none.
     pub role: Option<String>,
     /// A file with the password, read for each new connection, so that password rotation needs no restart. Default none.
     pub password_file: Option<PathBuf>,

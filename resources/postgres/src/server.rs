@@ -183,8 +183,17 @@ impl Server {
         let from = format!("from pg_stat_activity where datname = current_database() and {which}");
         // Resets the role, because the configured role is not allowed to terminate the login user's sessions.
         let end = format!("begin; set local role none; select pg_terminate_backend(pid) {from}; commit");
-        if self.rows(&end).await?.is_empty() {
-            return Ok(());
+        match Self::execute_on(&self.pool, &end).await? {
+            Ok(ended) if ended.is_empty() => return Ok(()),
+            Ok(_) => {}
+            Err(error) if has_code(&error, &SqlState::INSUFFICIENT_PRIVILEGE) => {
+                return Err(unavailable(format!(
+                    "cannot end a session that this participant has left under another database user ({}). Grant pg_signal_backend \
+                     to the user in the connection string, or end the session with pg_terminate_backend",
+                    error_chain(&error)
+                )));
+            }
+            Err(error) => return Err(unavailable(error)),
         }
         // A session that is committing ends only after the write to the disk. `pg_terminate_backend` could wait itself, but checks only
         // every 100 ms.

@@ -9,6 +9,7 @@ use unanimo_postgres_sqlx as adapter;
 mod all_rules;
 #[path = "../../../postgres/tests/postgres/cluster.rs"]
 mod cluster;
+mod copy;
 mod driver;
 #[path = "../../../postgres/tests/postgres/guards.rs"]
 mod guards;

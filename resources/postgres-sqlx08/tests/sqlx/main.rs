@@ -9,6 +9,8 @@ use unanimo_postgres_sqlx08 as adapter;
 mod all_rules;
 #[path = "../../../postgres/tests/postgres/cluster.rs"]
 mod cluster;
+#[path = "../../../postgres-sqlx/tests/sqlx/copy.rs"]
+mod copy;
 #[path = "../../../postgres-sqlx/tests/sqlx/driver.rs"]
 mod driver;
 #[path = "../../../postgres/tests/postgres/guards.rs"]

@@ -7,6 +7,7 @@ use unanimo_participant::{ResourceError, TransactionId};
 
 use super::settings::{Scope, SessionSettings};
 use crate::connections::driver::{Answer, BoxError, Cause, Driver};
+use crate::connections::echo::Echo;
 use crate::connections::failure::{Failure, is_stale};
 use crate::connections::pool::Lease;
 use crate::journal::tables;
@@ -25,13 +26,16 @@ const FOREIGN: &str =
 const END_UNCHANGED: &str = "select 1 from pg_foreign_table where (ftrelid in (select relation from pg_locks \
                              where pid = pg_backend_pid() and mode <> 'AccessShareLock')) is true; rollback";
 
+const ROLLED_BACK: Echo = Echo("rolled back");
+
 /// An open SQL transaction. Dropping it closes the connection, and the server rolls back.
 pub(crate) struct Session<D: Driver> {
     lease: Lease<D::Connection>,
     transaction: TransactionId,
     /// The connection's `application_name`, which identifies its session at the server.
     pub(crate) application: String,
-    /// Whether the connection has cached statements that a schema migration has invalidated. sqlx 0.8 never evicts them.
+    /// Whether the connection must not be reused: its replies may lag, or it has cached statements that a schema migration has
+    /// invalidated. sqlx 0.8 never evicts them.
     is_stale: bool,
 }
 
@@ -248,13 +252,27 @@ impl<D: Driver> Session<D> {
 
     /// Rolls back within [`TIMEOUT`]. After an error the server may still have locks.
     pub(super) async fn run_rollback(&mut self) -> Result<(), ResourceError> {
-        // Outside of a transaction this is only a warning.
-        let rolled_back = timeout(TIMEOUT, D::run(&mut self.lease.connection, "rollback")).await;
-        let rolled_back = rolled_back.map_err(ResourceError::unavailable)?;
-        rolled_back.map(drop).map_err(ResourceError::unavailable)
+        let rolling_back = async {
+            if self.try_rollback().await.is_ok() {
+                return Ok(());
+            }
+            // The reply may belong to a `COPY` that the service has left unfinished. Then the next reply confirms the rollback.
+            self.is_stale = true;
+            self.try_rollback().await
+        };
+        let rolled_back = timeout(TIMEOUT, rolling_back).await;
+        rolled_back
+            .map_err(ResourceError::unavailable)?
+            .map_err(ResourceError::unavailable)
     }
 
-    /// Like [`run_rollback`](Self::run_rollback), and returns the connection to the pool, unless its statements are stale.
+    async fn try_rollback(&mut self) -> Result<(), BoxError> {
+        // Outside of a transaction `rollback` is only a warning.
+        let reply = D::run(&mut self.lease.connection, &ROLLED_BACK.add_to("rollback")).await?;
+        ROLLED_BACK.check(&reply)
+    }
+
+    /// Like [`run_rollback`](Self::run_rollback), and returns the connection to the pool, unless it is stale.
     pub(crate) async fn rollback(mut self) -> Result<(), ResourceError> {
         self.run_rollback().await?;
         if !self.is_stale {

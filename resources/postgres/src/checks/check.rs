@@ -15,6 +15,9 @@ use crate::names::identifier;
 /// The first version with `pg_current_xact_id_if_assigned`.
 const MIN_VERSION: usize = 130_000;
 
+/// The SQL expression for the WAL timeline of a primary.
+pub(super) const TIMELINE: &str = "left(pg_walfile_name(pg_current_wal_lsn()), 8)";
+
 /// The server cannot keep promises with its current settings.
 #[derive(Debug, Error)]
 pub enum ServerError {
@@ -44,6 +47,24 @@ pub enum ServerError {
         /// The name of the table to replace with a plain one.
         table: &'static str,
     },
+    /// The role has no schema for the tables of this crate.
+    #[error(
+        "the database role {role} may use no schema of its search_path ({search_path}). Create the schema, or run `grant usage on \
+         schema SCHEMA to {role}`"
+    )]
+    Schema {
+        /// The database role, quoted.
+        role: String,
+        /// The setting of the connection.
+        search_path: String,
+    },
+    /// The server does not report its position in the WAL.
+    #[error(
+        "cannot read the server's WAL timeline ({}), by which a participant with a data folder detects a failover. Allow the role to call \
+         pg_current_wal_lsn() and pg_walfile_name(), or run without a data folder",
+        error_chain(.0)
+    )]
+    Timeline(tokio_postgres::Error),
     /// The check itself failed.
     #[error("cannot check the server's settings: {}", error_chain(.0))]
     Query(#[from] tokio_postgres::Error),
@@ -112,6 +133,9 @@ pub(crate) async fn check(
             set fsync = on` and `select pg_reload_conf()`"
         );
     }
+    if !shares_journal {
+        check_timeline(connection).await?;
+    }
     create_unpartitioned(connection, marks::TABLE, marks::CREATE).await?;
     if shares_journal {
         for (table, statement) in tables::ALL {
@@ -122,6 +146,15 @@ pub(crate) async fn check(
         too_few_slots: wrong.pop(),
         limits,
     })
+}
+
+/// Some managed servers refuse the functions that each new connection for operations calls.
+async fn check_timeline(connection: &Connection) -> Result<(), ServerError> {
+    match connection.rows(&format!("select {TIMELINE}")).await {
+        Ok(_) => Ok(()),
+        Err(error) if error.as_db_error().is_some() => Err(ServerError::Timeline(error)),
+        Err(error) => Err(error.into()),
+    }
 }
 
 /// Reads the connection limits of the login role and the database. They apply neither to a superuser nor to the clients of a pooler.
@@ -234,6 +267,20 @@ pub(crate) async fn create(
                 .iter()
                 .any(|code| has_code(&error, code)) => {}
             Err(error) if has_code(&error, &SqlState::INSUFFICIENT_PRIVILEGE) => break,
+            // The server ignores the schemas of the path that the role may not use.
+            Err(error) if has_code(&error, &SqlState::INVALID_SCHEMA_NAME) => {
+                let find =
+                    "select current_user, current_setting('search_path') where current_schema() is null";
+                let rows = connection.rows(find).await?;
+                if rows.is_empty() {
+                    // The statement itself names a missing schema.
+                    return Err(error.into());
+                }
+                return Err(ServerError::Schema {
+                    role: identifier(column(rows.first(), 0)),
+                    search_path: column(rows.first(), 1).to_owned(),
+                });
+            }
             Err(error) => return Err(error.into()),
         }
     }

@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use unanimo_participant::{ResourceError, TransactionId};
 
+use super::check::TIMELINE;
 use super::start::StartCheck;
 use super::sweep::PromiseSweep;
 use crate::connections::connection::column;
@@ -23,7 +24,7 @@ const MAX_COMMITS: usize = 65_536;
 /// Reads the WAL timeline, whether the server is a standby, and [`Source::copy`]. A standby has the timeline of its primary.
 fn read_source(table: &str) -> String {
     format!(
-        "select case when pg_is_in_recovery() then '' else left(pg_walfile_name(pg_current_wal_lsn()), 8) end, pg_is_in_recovery(), \
+        "select case when pg_is_in_recovery() then '' else {TIMELINE} end, pg_is_in_recovery(), \
          concat(extract(epoch from pg_postmaster_start_time()), ' ', pg_relation_filepath(to_regclass('{table}')))"
     )
 }

@@ -3,6 +3,7 @@
 pub(crate) mod connection;
 pub(crate) mod connection_string;
 pub(crate) mod driver;
+pub(crate) mod echo;
 pub(crate) mod failure;
 pub(crate) mod pipeline;
 pub(crate) mod pool;

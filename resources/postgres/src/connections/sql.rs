@@ -5,6 +5,7 @@ use std::future::ready;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use futures::TryStreamExt as _;
+use tokio_postgres::error::DbError;
 use tokio_postgres::types::ToSql;
 use tokio_postgres::{Client, Config, Error, Row, SimpleQueryRow, Statement};
 use tokio_postgres_rustls::MakeRustlsConnect;
@@ -170,14 +171,14 @@ impl Driver for TokioPostgres {
     }
 
     fn cause<'a>(error: &'a (dyn std::error::Error + 'static)) -> Option<Cause<'a>> {
-        let error = error.downcast_ref::<Error>()?;
-        if let Some(refusal) = error.as_db_error() {
+        if let Some(refusal) = db_error(error) {
             return Some(Cause::Server {
                 code: Cow::Borrowed(refusal.code().code()),
                 message: refusal.message(),
                 table: refusal.table(),
             });
         }
+        let error = error.downcast_ref::<Error>()?;
         // Other errors, such as a failed conversion, come from the service's code.
         let source = std::error::Error::source(error);
         let is_connection = error.is_closed() || source.is_some_and(|source| source.is::<std::io::Error>());
@@ -185,7 +186,7 @@ impl Driver for TokioPostgres {
     }
 
     fn routine<'a>(error: &'a (dyn std::error::Error + 'static)) -> Option<&'a str> {
-        error.downcast_ref::<Error>()?.as_db_error()?.routine()
+        db_error(error)?.routine()
     }
 
     fn begun(sql: &mut Sql, transaction: TransactionId) {
@@ -197,6 +198,13 @@ impl Driver for TokioPostgres {
     fn has_written(sql: &Sql) -> bool {
         sql.has_written.load(Ordering::Relaxed) && sql.unconfirmed.load(Ordering::Relaxed) == 0
     }
+}
+
+/// The server's error, in the driver's error or by itself: wrappers such as `anyhow` and `#[error(transparent)]` expose only the latter.
+fn db_error<'a>(error: &'a (dyn std::error::Error + 'static)) -> Option<&'a DbError> {
+    error
+        .downcast_ref()
+        .or_else(|| error.downcast_ref::<Error>()?.as_db_error())
 }
 
 /// Whether the first word shows that the statement changes rows. For other statements the library asks the server before the vote.

@@ -59,6 +59,15 @@ pub enum ConnectionError {
          string: then anyone on the network path can read and change all data, and impersonate the server"
     )]
     WithoutTls,
+    /// The server's certificate has a form that libpq accepts, but rustls does not.
+    #[error(
+        "the server's certificate is {kind}, which psql accepts, but this library does not. Issue an X.509 version 3 certificate with a \
+         subjectAltName and CA:FALSE"
+    )]
+    UnsupportedCertificate {
+        /// What the certificate is instead.
+        kind: &'static str,
+    },
     /// The file with the password cannot be read.
     #[error("cannot read the password from {}: {source}", file.display())]
     PasswordFile {
@@ -229,9 +238,10 @@ impl Target {
             .saturating_mul(hosts);
         let connected = timeout(within, driver.connect(&config, self.is_pooled)).await;
         let connected = connected.map_err(|_| ConnectionError::TimedOut { within })?;
-        connected.map_err(|error| match lacks_tls(&error) {
-            true => ConnectionError::WithoutTls,
-            false => error.into(),
+        connected.map_err(|error| match unsupported_certificate(&error) {
+            Some(kind) => ConnectionError::UnsupportedCertificate { kind },
+            None if lacks_tls(&error) => ConnectionError::WithoutTls,
+            None => error.into(),
         })
     }
 
@@ -282,6 +292,18 @@ fn lacks_tls(error: &BoxError) -> bool {
         .downcast_ref::<tokio_postgres::Error>()
         .and_then(|error| error.source());
     cause.is_some_and(|cause| cause.to_string() == "server does not support TLS")
+}
+
+/// The kind of certificate that the verifier has refused. rustls has no variants for these errors, so they are recognised by their text.
+fn unsupported_certificate(error: &BoxError) -> Option<&'static str> {
+    let text = error_chain(&**error);
+    let kinds = [
+        ("UnsupportedCertVersion", "of X.509 version 1"),
+        ("CaUsedAsEndEntity", "that of a certificate authority"),
+    ];
+    kinds
+        .into_iter()
+        .find_map(|(name, kind)| text.contains(name).then_some(kind))
 }
 
 /// Whether a pooler has refused an option. PgBouncer does so, unless it is configured to ignore the option.

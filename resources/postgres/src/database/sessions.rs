@@ -37,6 +37,8 @@ pub(crate) struct Sessions<D: Driver> {
     holds: Pool<D>,
     /// Settings of the connections for operations.
     settings: SessionSettings,
+    /// The server checks the client during the statements of a hold, because their request handler may be cancelled.
+    hold_settings: SessionSettings,
     operation_timeout: Duration,
     /// The number for the `application_name` of the next connection.
     next_number: AtomicU32,
@@ -63,6 +65,10 @@ impl<D: Driver> Sessions<D> {
                 lock_timeout: options.lock_timeout,
                 idle_timeout: options.idle_timeout,
                 checks_client: options.shares_journal && checks_client,
+            },
+            hold_settings: SessionSettings {
+                checks_client,
+                ..SETTINGS
             },
             operation_timeout: options.operation_timeout,
             next_number: AtomicU32::new(0),
@@ -181,19 +187,25 @@ impl<D: Driver> Sessions<D> {
         &self,
         transaction: TransactionId,
     ) -> Result<Session<D>, ResourceError> {
-        self.begin_on(&self.decisions, transaction, None).await
+        self.begin_on(&self.decisions, SETTINGS, transaction, None).await
     }
 
     /// Begins the SQL transaction that makes or releases a hold.
     pub(crate) async fn begin_hold(&self, placeholder: TransactionId) -> Result<Session<D>, ResourceError> {
-        self.begin_on(&self.holds, placeholder, self.failover.as_deref())
-            .await
+        self.begin_on(
+            &self.holds,
+            self.hold_settings,
+            placeholder,
+            self.failover.as_deref(),
+        )
+        .await
     }
 
     /// Begins an SQL transaction that ends with an ordinary commit, on a connection of this pool.
     async fn begin_on(
         &self,
         pool: &Pool<D>,
+        settings: SessionSettings,
         transaction: TransactionId,
         failover: Option<&FailoverCheck<D>>,
     ) -> Result<Session<D>, ResourceError> {
@@ -221,7 +233,7 @@ impl<D: Driver> Sessions<D> {
                     set.map_err(Failure::of::<D>)?;
                 }
                 let application = self.application_of(&lease);
-                Session::<D>::begin(lease, transaction, application, SETTINGS, None).await
+                Session::<D>::begin(lease, transaction, application, settings, None).await
             };
             match timeout(TIMEOUT, beginning)
                 .await

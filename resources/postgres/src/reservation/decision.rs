@@ -8,6 +8,7 @@ use unanimo_participant::{ResourceError, TransactionId};
 use super::{Request, Reservation, Reservations, hold_table};
 use crate::branch::session::{Session, explain_error};
 use crate::connections::driver::{BoxError, Cause, Driver};
+use crate::connections::echo::Echo;
 use crate::connections::failure::Failure;
 use crate::names::literal;
 use crate::reservation_table as table;
@@ -35,7 +36,7 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
         if !self.database.shares_journal() {
             insert = format!("{insert}; {}", table::commit());
         }
-        run_after_service(session, &insert).await.map(drop)
+        run_after_service(session, &insert).await
     }
 
     /// Whether a reservation was committed although the reply was lost. First kills the connection, because it may still be committing.
@@ -96,7 +97,7 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
             End::Cancel => table::cancel(names, transaction, self.database.shares_journal()),
         };
         match run_after_service(&mut session, &mark).await {
-            Ok(_) => {
+            Ok(()) => {
                 session.end();
                 Ok(true)
             }
@@ -151,9 +152,19 @@ pub(super) async fn run<D: Driver>(
 pub(super) async fn run_after_service<D: Driver>(
     session: &mut Session<D>,
     statements: &str,
-) -> Result<Vec<String>, Failure> {
+) -> Result<(), Failure> {
     let statements = format!("{}; {statements}", session.final_reset());
-    execute(session, &statements).await
+    run_with_echo(session, &statements).await
+}
+
+/// Runs statements without a result. Fails if the replies of the connection lag.
+pub(super) async fn run_with_echo<D: Driver>(
+    session: &mut Session<D>,
+    statements: &str,
+) -> Result<(), Failure> {
+    const DONE: Echo = Echo("done");
+    let reply = execute(session, &DONE.add_to(statements)).await?;
+    DONE.check(&reply).map_err(Failure::Unavailable)
 }
 
 async fn execute<D: Driver>(session: &mut Session<D>, statements: &str) -> Result<Vec<String>, Failure> {

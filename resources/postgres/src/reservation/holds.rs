@@ -13,7 +13,7 @@ use unanimo_core::{BUSY, Hold, HoldId, IdError, Vote};
 use unanimo_participant::database::{HoldExpiry, HoldSearch};
 use unanimo_participant::{Bytes, ResourceError, TransactionId};
 
-use super::decision::{End, run, run_after_service, unreadable};
+use super::decision::{End, run, run_after_service, run_with_echo, unreadable};
 use super::{BATCH, Reservation, Reservations, hold_table};
 use crate::branch::session::Session;
 use crate::connections::connection::column;
@@ -200,6 +200,8 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
                     let Some((operation, _)) =
                         found.filter(|(_, state)| state.promised_by == Some(transaction))
                     else {
+                        // The reply may belong to a statement of the previous hold's `confirm`.
+                        run_with_echo(session, "select").await?;
                         return Err(Failure::Lost(format!(
                             "{} lacks the hold {hold}",
                             hold_table::TABLE

@@ -1,11 +1,13 @@
 //! Errors in a service's operations, and transactions that PostgreSQL cannot prepare.
 
+use std::error::Error;
+use std::fmt;
 use std::time::Duration;
 
 use unanimo_participant::{Bytes, Preparation, ResourceManager as _};
 use unanimo_postgres::{BoxError, Vote};
 
-use crate::driver::Connection;
+use crate::driver::{Connection, Postgres};
 use crate::support::{Script, World, no, run, take_seat, transaction, vote, yes};
 
 #[tokio::test]
@@ -162,6 +164,47 @@ async fn a_statement_that_a_migration_has_outdated_is_busy() {
         "{reason}"
     );
     yes(&postgres, 3, insert.bytes()).await;
+}
+
+/// Hides the type of an error, as `anyhow` and `#[error(transparent)]` do.
+#[derive(Debug)]
+struct Transparent(BoxError);
+
+impl fmt::Display for Transparent {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+impl Error for Transparent {
+    fn source(&self) -> Option<&(dyn Error + 'static)> {
+        self.0.source()
+    }
+}
+
+#[tokio::test]
+async fn errors_are_classified_behind_a_transparent_wrapper() {
+    async fn wrapped(sql: &mut Connection, script: Script) -> Result<Vote, BoxError> {
+        Ok(run(sql, script).await.map_err(Transparent)?)
+    }
+    let world = World::new("transparent").await;
+    let postgres = Postgres::connect_with(world.options())
+        .await
+        .unwrap()
+        .operation(wrapped);
+    for (code, expected) in [("40P01", "busy: text (40P01)"), ("23505", "text (23505)")] {
+        let raise = format!(
+            "do $$ begin raise exception 'text' using errcode = '{code}', detail = 'private'; end $$"
+        );
+        assert_eq!(no(&postgres, 1, Script::new(&[&raise]).bytes()).await, expected);
+    }
+    let insert = Script::new(&["insert into seats values (1, 'a') returning *"]);
+    let redo = yes(&postgres, 2, insert.bytes()).await;
+    postgres.abort(transaction(2), Some(redo)).await.unwrap();
+    let migration = "alter table seats add column note text";
+    world.client.batch_execute(migration).await.unwrap();
+    assert!(no(&postgres, 3, insert.bytes()).await.starts_with("busy:"));
+    yes(&postgres, 4, insert.bytes()).await;
 }
 
 #[tokio::test]

@@ -37,6 +37,30 @@ async fn another_user_ends_a_promise_if_both_take_the_same_role() {
     assert_eq!(world.taken().await, [1]);
 }
 
+#[tokio::test]
+async fn a_session_of_the_previous_user_names_the_missing_privilege() {
+    let world = World::new("leftover").await;
+    let roles = "create role leftover; grant all on schema leftover to leftover;
+                 create role leftover_1 login in role leftover; create role leftover_2 login in role leftover";
+    world.client.batch_execute(roles).await.unwrap();
+    let options = |user: u32| {
+        let mut options = world.options();
+        options.url = options.url.replace("postgres@", &format!("leftover_{user}@"));
+        options.role = Some("leftover".to_owned());
+        options
+    };
+    let _first = world.start_with(options(1)).await;
+    let second = Postgres::connect_with(options(2)).await.unwrap();
+    let error = second.prepared().await.unwrap_err().to_string();
+    assert!(error.contains("Grant pg_signal_backend"), "{error}");
+    world
+        .client
+        .batch_execute("grant pg_signal_backend to leftover_2")
+        .await
+        .unwrap();
+    second.prepared().await.unwrap();
+}
+
 /// Services switch roles if their tables have row-level security policies for each customer.
 #[tokio::test]
 async fn an_operation_may_take_another_role() {

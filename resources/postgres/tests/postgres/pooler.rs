@@ -9,6 +9,7 @@ use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
 use tokio_postgres::NoTls;
 use unanimo_participant::{Preparation, ResourceManager as _};
+use unanimo_postgres::HoldId;
 
 use crate::driver::Postgres;
 use crate::support::{
@@ -267,4 +268,25 @@ async fn the_search_path_may_come_from_the_poolers_connect_query() {
         commit(&postgres, number, redo).await;
     }
     assert_eq!(world.taken().await, [1, 2]);
+}
+
+#[tokio::test]
+async fn a_cancelled_hold_leaves_no_session_waiting_behind_a_pooler() {
+    let (_pooler, world) = Pooler::start("cancelled_holds", "transaction").await;
+    let holds = world.reserving().await.holds().await.unwrap();
+    let lock = "select pg_advisory_xact_lock(918273)";
+    world
+        .client
+        .batch_execute("select pg_advisory_lock(918273)")
+        .await
+        .unwrap();
+    let plan = Plan::new([&["set local lock_timeout = 0", lock], &[], &[]]).bytes();
+    let waiting =
+        |count| format!("select count(*) = {count} from pg_locks where objid = 918273 and not granted");
+    let (hold, one) = (HoldId::new("cart").unwrap(), waiting(1));
+    tokio::select! {
+        ended = holds.hold(&hold, plan, TIMEOUT) => panic!("{ended:?}"),
+        () = world.wait_until(&one) => {}
+    }
+    world.wait_until(&waiting(0)).await;
 }

@@ -11,7 +11,8 @@ use crate::driver::Postgres;
 use crate::pooler::Pooler;
 use crate::reservations::take_lamp;
 use crate::support::{
-    CONNECTIONS, Plans, SLOTS, Script, TIMEOUT, World, commit, take_seat, transaction, yes,
+    CONNECTIONS, Plans, SLOTS, Script, TIMEOUT, World, commit, connect, server_url, take_seat, transaction,
+    yes,
 };
 
 async fn connect_error(options: PostgresOptions) -> ConnectError {
@@ -121,6 +122,64 @@ async fn a_privilege_error_includes_the_grant_statement() {
     };
     world.client.batch_execute(sql).await.unwrap();
     Postgres::connect_with(options).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_schema_that_the_role_may_not_use_is_named() {
+    let world = World::new("no_usage").await;
+    world
+        .client
+        .batch_execute("create role no_usage login")
+        .await
+        .unwrap();
+    let mut options = world.options();
+    options.url = options.url.replace("postgres@", "no_usage@");
+    let error = connect_error(options).await.to_string();
+    assert!(
+        error.contains("may use no schema of its search_path (no_usage)"),
+        "{error}"
+    );
+}
+
+#[tokio::test]
+async fn a_participant_with_a_folder_needs_the_timeline_at_its_start() {
+    let server = server_url().await;
+    // A database of its own, because the privileges of a function apply to one database.
+    connect(&server)
+        .await
+        .batch_execute("create database no_timeline")
+        .await
+        .unwrap();
+    let (address, _) = server.rsplit_once('/').unwrap();
+    let world = World::at(&format!("{address}/no_timeline"), "no_timeline").await;
+    let role = "create role no_timeline login; grant all on schema no_timeline to no_timeline;
+                revoke execute on function pg_current_wal_lsn() from public";
+    world.client.batch_execute(role).await.unwrap();
+    let mut options = world.options();
+    options.url = options.url.replace("postgres@", "no_timeline@");
+    let error = connect_error(options.clone()).await;
+    assert!(
+        matches!(error, ConnectError::Server(ServerError::Timeline(_))),
+        "{error}"
+    );
+    options.shares_journal = true;
+    Postgres::connect_with(options).await.unwrap();
+}
+
+#[tokio::test]
+async fn every_connection_of_the_library_detects_a_dead_client() {
+    let world = World::new("keepalive").await;
+    let postgres = world.start().await;
+    let record = "create table keepalives (idle text);
+        create function record() returns trigger language plpgsql
+            as $$ begin insert into keepalives values (current_setting('tcp_keepalives_idle')); return null; end $$;
+        create trigger record after delete on unanimo_marks execute function record()";
+    world.client.batch_execute(record).await.unwrap();
+    postgres.forget(&[transaction(1)]).await.unwrap();
+    let idle = world
+        .client
+        .query_one("select array_agg(distinct idle) from keepalives", &[]);
+    assert_eq!(idle.await.unwrap().get::<_, Vec<String>>(0), ["5"]);
 }
 
 #[tokio::test]

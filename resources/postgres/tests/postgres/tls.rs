@@ -1,9 +1,10 @@
 //! TLS connections. The test installs a certificate on the common server.
 
+use local_processes::PostgresServer;
 use unanimo_postgres::{Connector, Driver as _, Roots, Trust};
 
 use crate::driver::{ACCEPTS_OTHER_NAMES, Driver, Postgres};
-use crate::support::{SERVER, World};
+use crate::support::{SERVER, World, fresh_folder};
 
 #[tokio::test]
 async fn server_certificates_are_verified() {
@@ -123,4 +124,41 @@ async fn server_certificates_are_verified() {
     assert!(driver.connect(&config, false).await.is_err());
     replace("root.crt");
     driver.connect(&config, false).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_certificate_that_only_libpq_accepts_names_the_remedy() {
+    let server = PostgresServer::start(&fresh_folder(), &[]).unwrap();
+    server.make_certificates().unwrap();
+    let world = World::at(&server.url("postgres"), "old_certificate").await;
+    let file = |name| server.folder().join(name).display().to_string();
+    let own_root = format!("verify-full&sslrootcert={}", file("authority.crt"));
+    for (certificate, mode, kind) in [
+        ("version1.crt", "require", "of X.509 version 1"),
+        ("authority.crt", &own_root, "that of a certificate authority"),
+    ] {
+        let certificate = file(certificate);
+        for (name, value) in [
+            ("ssl_cert_file", certificate.as_str()),
+            ("ssl_key_file", &file("server.key")),
+            ("ssl", "on"),
+        ] {
+            let set = format!("alter system set {name} = '{value}'");
+            world.client.batch_execute(&set).await.unwrap();
+        }
+        world
+            .client
+            .batch_execute("select pg_reload_conf()")
+            .await
+            .unwrap();
+        world
+            .wait_until(&format!(
+                "select current_setting('ssl_cert_file') = '{certificate}'"
+            ))
+            .await;
+        let mut options = world.options();
+        options.url = format!("{}&sslmode={mode}", options.url.replace("127.0.0.1", "localhost"));
+        let error = Postgres::connect_with(options).await.err().unwrap().to_string();
+        assert!(error.contains(kind) && error.contains("version 3"), "{error}");
+    }
 }
