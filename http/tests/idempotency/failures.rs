@@ -88,9 +88,11 @@ async fn a_cancelled_statement_leaves_no_stale_reply() {
     let process = shop.start(long_timeouts());
     // The next request gets the same connection, with its prepared statements.
     assert_eq!(send(&process, order(1, "succeed")).await.status, 201);
-    assert_eq!(send(&process, order(2, "cut")).await.status, 503);
-    assert_eq!(send(&process, order(2, "cut")).await.status, 201);
-    assert_eq!(shop.orders().await, [2, 2]);
+    for (number, plan) in [(2, "cut"), (3, "cut-and-continue")] {
+        assert_eq!(send(&process, order(number, plan)).await.status, 503);
+        assert_eq!(send(&process, order(number, plan)).await.status, 201);
+    }
+    assert_eq!(shop.orders().await, [3, 3]);
 }
 
 /// On MariaDB `start transaction` and DDL commit the earlier changes, together with the key.

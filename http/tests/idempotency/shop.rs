@@ -166,12 +166,15 @@ async fn place(
             };
             sql.run(update).await.unwrap();
         }
-        "cut" => {
+        "cut" | "cut-and-continue" => {
             // Drops a statement before its reply. On a busy machine the reply may arrive before the timeout is checked; then the
             // statement is retried.
             let insert = "insert into orders values (1000 + sleep(1))";
             while let Ok(inserted) = timeout(Duration::from_millis(50), sql.run(insert)).await {
                 inserted.unwrap();
+            }
+            if plan == "cut-and-continue" {
+                sql.run("do 0").await.unwrap();
             }
         }
         "wait" | "ignore-and-wait" => {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::select;
 use tokio::time::{Instant, sleep, timeout_at};
-use unanimo_messages::broker::{DeliverySender, Failure};
+use unanimo_messages::broker::{DeliverySender, Failure, prefetch_limit};
 use unanimo_messages::{Delivery, Message};
 
 use crate::member::Member;
@@ -50,7 +50,7 @@ impl Reader {
     }
 
     async fn read(&self, member: &Member<'_>) -> Result<Infallible, Failure> {
-        let limit = self.source.options.prefetch.max(1);
+        let limit = prefetch_limit(self.source.options.prefetch);
         let mut next_commit = Instant::now() + COMMIT_EVERY;
         loop {
             if Instant::now() >= next_commit {

@@ -74,8 +74,8 @@ impl StoredOffsets {
         Ok(false)
     }
 
-    /// Seeks to the stored offset of a partition. If there is none, stores `position`, which is the group's offset. Returns the
-    /// new position.
+    /// Seeks to the stored offset of a partition. If there is none, stores `position`, which is the group's offset. An offset out of range is
+    /// replaced by the earliest one. Returns the new position.
     pub(crate) async fn resume(
         &self,
         consumer: &Consumer,

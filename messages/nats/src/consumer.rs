@@ -3,7 +3,7 @@
 use async_nats::jetstream::consumer::{AckPolicy, DeliverPolicy, FromConsumer as _, PullConsumer, pull};
 use async_nats::jetstream::context::{ConsumerInfoError, ConsumerInfoErrorKind};
 use async_nats::jetstream::stream::{ConsumerErrorKind, DiscardPolicy, Stream};
-use unanimo_messages::broker::{Failure, Start};
+use unanimo_messages::broker::{Failure, Start, prefetch_limit, redelivery_time};
 
 use crate::publisher::{check_subject, stream_of};
 use crate::session::Connection;
@@ -51,9 +51,11 @@ fn new_config(source: &Source, start: Start) -> pull::Config {
             Start::Next => DeliverPolicy::New,
         },
         ack_policy: AckPolicy::Explicit,
-        ack_wait: source.options.ack_wait(),
+        ack_wait: redelivery_time(source.options.redeliver_after),
         // Zero would select the server's default.
-        max_ack_pending: source.options.prefetch.max(1).try_into().unwrap_or(i64::MAX),
+        max_ack_pending: prefetch_limit(source.options.prefetch)
+            .try_into()
+            .unwrap_or(i64::MAX),
         // Allows a single pending pull request, and so one reader at a time. Two readers would process messages out of order.
         max_waiting: 1,
         filter_subject: source.topic.clone(),

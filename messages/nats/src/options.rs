@@ -6,8 +6,6 @@ use std::time::Duration;
 
 use unanimo_messages::broker::Start;
 
-const YEAR: Duration = Duration::from_secs(365 * 24 * 3600);
-
 /// How to reach NATS, and how to use it.
 #[derive(Clone)]
 pub struct NatsOptions {
@@ -47,12 +45,6 @@ impl NatsOptions {
             prefetch: 256,
             redeliver_after: Duration::from_secs(5),
         }
-    }
-
-    /// `redeliver_after` within its limits. The minimum bounds the rate at which a subscriber extends its deadlines. Without the
-    /// maximum, the nanoseconds could overflow to a negative time, and the server would redeliver continuously.
-    pub(crate) fn ack_wait(&self) -> Duration {
-        self.redeliver_after.clamp(Duration::from_secs(1), YEAR)
     }
 }
 

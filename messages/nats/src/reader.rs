@@ -13,7 +13,7 @@ use async_nats::{StatusCode, Subscriber, jetstream};
 use futures::StreamExt as _;
 use tokio::time::{Instant, sleep, sleep_until};
 use unanimo_messages::Delivery;
-use unanimo_messages::broker::{DeliverySender, Failure};
+use unanimo_messages::broker::{DeliverySender, Failure, redelivery_time};
 
 use crate::consumer;
 use crate::headers;
@@ -267,7 +267,7 @@ async fn request(connection: &Connection, consumer: &PullConsumer) -> Result<Sub
 
 async fn extend_deadlines(source: &Source) {
     loop {
-        sleep(source.options.ack_wait() / 3).await;
+        sleep(redelivery_time(source.options.redeliver_after) / 3).await;
         let held: Vec<LatestDelivery> = source
             .held
             .all()

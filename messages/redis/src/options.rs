@@ -6,9 +6,6 @@ use std::time::Duration;
 
 use unanimo_messages::broker::Start;
 
-/// A year. Redis refuses a number of milliseconds that exceeds a signed 64-bit integer.
-const MAX_REDELIVERY_TIME: Duration = Duration::from_secs(365 * 24 * 3600);
-
 /// How to reach Redis, and how to use it.
 #[derive(Clone)]
 pub struct RedisOptions {
@@ -42,11 +39,6 @@ impl RedisOptions {
             prefetch: 256,
             redeliver_after: Duration::from_secs(5),
         }
-    }
-
-    pub(crate) fn redelivery_time(&self) -> Duration {
-        self.redeliver_after
-            .clamp(Duration::from_secs(1), MAX_REDELIVERY_TIME)
     }
 }
 

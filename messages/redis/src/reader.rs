@@ -7,7 +7,7 @@ use std::time::Duration;
 use redis::{RedisError, Value};
 use tokio::time::sleep;
 use unanimo_messages::Delivery;
-use unanimo_messages::broker::{DeliverySender, Failure, Start};
+use unanimo_messages::broker::{DeliverySender, Failure, Start, redelivery_time};
 
 use crate::entry::{Entry, EntryId, array, entries};
 use crate::scripts::TakeReply;
@@ -80,7 +80,8 @@ impl Reader {
         }
 
         let mut received = self.deliver_pending(&connection, EntryId::default()).await?;
-        let deadline = u64::try_from(source.options.redelivery_time().as_millis()).unwrap_or(u64::MAX);
+        let deadline =
+            u64::try_from(redelivery_time(source.options.redeliver_after).as_millis()).unwrap_or(u64::MAX);
         loop {
             let room = source.room().await;
             match consumer
@@ -208,7 +209,7 @@ fn report_removed(topic: &str, id: &str) {
 
 async fn extend_deadlines(source: &Source) {
     loop {
-        sleep(source.options.redelivery_time() / 3).await;
+        sleep(redelivery_time(source.options.redeliver_after) / 3).await;
         let ids: Vec<String> = source.held.all().into_iter().map(|(id, ())| id).collect();
         if ids.is_empty() {
             continue;

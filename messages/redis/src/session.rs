@@ -117,15 +117,26 @@ fn bad_url() -> Failure {
 }
 
 fn connect_failure(error: &RedisError, address: &str) -> Failure {
-    if error.kind() == ErrorKind::AuthenticationFailed || error.code() == Some("NOAUTH") {
-        return Failure::Refused(format!(
+    let says = |text| error.to_string().contains(text);
+    match error.code() {
+        Some("WRONGPASS" | "NOAUTH") => Failure::Refused(format!(
             "Redis at {address} refuses the user: check the name and the password"
-        ));
+        )),
+        Some("ERR") if says("max number of clients") => Failure::Unavailable(format!(
+            "Redis at {address} has too many connections: close some, or raise maxclients"
+        )),
+        Some("ERR") if says("without any password configured") => Failure::Refused(format!(
+            "Redis at {address} has no password: set requirepass, or connect without a password"
+        )),
+        // Only the code is shown, because a server that does not know AUTH quotes its arguments.
+        Some(code) if error.kind() == ErrorKind::AuthenticationFailed => Failure::Refused(format!(
+            "Redis at {address} answered AUTH with {code}: check that it accepts passwords, and runs version 6.2 or later"
+        )),
+        _ => Failure::Unavailable(format!(
+            "cannot connect to Redis at {address} ({error}): check the address, that the server is running and below maxclients, and with \
+             TLS its certificate and the issuer in `certificates`"
+        )),
     }
-    Failure::Unavailable(format!(
-        "cannot connect to Redis at {address} ({error}): check the address, that the server is running, and with TLS its \
-         certificate and the issuer in `certificates`"
-    ))
 }
 
 /// Translates an error of a command for a topic's stream.

@@ -45,7 +45,7 @@ impl Source {
 
     /// Waits until the prefetch limit allows another delivery.
     pub(crate) async fn room(&self) -> Room {
-        self.held.room(self.options.prefetch.max(1)).await
+        self.held.room(self.options.prefetch).await
     }
 
     pub(crate) async fn acknowledge(&self, ids: &[String]) -> Result<(), Failure> {

@@ -72,7 +72,7 @@ impl Reader {
             .disable_operation_timeout()
             .build();
         loop {
-            let room = source.held.room(options.prefetch.max(1)).await;
+            let room = source.held.room(options.prefetch).await;
             let receive = options.client.receive_message().queue_url(&queue.url);
             let receive = receive
                 .receive_request_attempt_id(self.request)

@@ -1,8 +1,9 @@
 //! The task that reads a subscription ahead of its consumer.
 
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
+use super::limits::prefetch_limit;
 use crate::{Delivery, SubscribeError};
 
 /// The task's end of the queue, for deliveries and errors.
@@ -16,16 +17,16 @@ pub struct Deliveries<R> {
 }
 
 impl<R> Deliveries<R> {
-    /// Starts the task, which queues at most `limit` deliveries.
+    /// Starts the task, which queues at most `prefetch` deliveries.
     ///
     /// # Panics
     ///
     /// Outside of a tokio runtime.
-    pub fn read<F>(limit: usize, reader: impl FnOnce(DeliverySender<R>) -> F) -> Self
+    pub fn read<F>(prefetch: usize, reader: impl FnOnce(DeliverySender<R>) -> F) -> Self
     where
         F: Future<Output = ()> + Send + 'static,
     {
-        let (sender, queue) = mpsc::channel(limit.clamp(1, Semaphore::MAX_PERMITS));
+        let (sender, queue) = mpsc::channel(prefetch_limit(prefetch));
         let mut task = JoinSet::new();
         task.spawn(reader(sender));
         Self { queue, _reader: task }

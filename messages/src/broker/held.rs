@@ -6,6 +6,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::Notify;
 
+use super::limits::prefetch_limit;
+
 /// Total size of the held deliveries at which the subscription stops receiving. The last receive may exceed it.
 const BYTES: usize = 32 << 20;
 
@@ -68,14 +70,14 @@ impl<P: Ord + Clone, V: Clone> HeldDeliveries<P, V> {
         self.deliveries().len()
     }
 
-    /// Waits until the held deliveries number fewer than `limit` and total less than 32 MiB. Only one task may wait.
-    pub async fn room(&self, limit: usize) -> Room {
+    /// Waits until the held deliveries number fewer than `prefetch` and total less than 32 MiB. Only one task may wait.
+    pub async fn room(&self, prefetch: usize) -> Room {
         loop {
             let room = {
                 let deliveries = self.deliveries();
                 let bytes: usize = deliveries.values().map(|held| held.bytes).sum();
                 Room {
-                    messages: limit.saturating_sub(deliveries.len()),
+                    messages: prefetch_limit(prefetch).saturating_sub(deliveries.len()),
                     bytes: BYTES.saturating_sub(bytes),
                 }
             };
@@ -131,6 +133,8 @@ impl<P: Ord, V> Drop for Hold<P, V> {
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
+    use futures::FutureExt as _;
+
     use super::*;
 
     #[tokio::test]
@@ -145,6 +149,12 @@ mod tests {
         assert_eq!((room.messages, held.count()), (1, 1));
         assert_eq!(*second.position(), 2);
         assert!(held.hold(1, 'd', 0).is_some());
+    }
+
+    #[test]
+    fn a_prefetch_of_zero_allows_one_delivery() {
+        let held = HeldDeliveries::<u8>::default();
+        assert_eq!(held.room(0).now_or_never().map(|room| room.messages), Some(1));
     }
 
     #[tokio::test]

@@ -4,6 +4,7 @@
 mod deliveries;
 mod failure;
 mod held;
+mod limits;
 mod link;
 mod secrets;
 mod socket;
@@ -12,6 +13,7 @@ mod start;
 pub use deliveries::{Deliveries, DeliverySender};
 pub use failure::Failure;
 pub use held::{HeldDeliveries, Hold, Room};
+pub use limits::{prefetch_limit, redelivery_time};
 pub use link::{Link, Session};
 pub use secrets::{AUTHORITIES, CERTIFICATE, KEY, file_roots, is_local, password, system_roots, tls, trust};
 pub use socket::{Transport, connect};

@@ -11,7 +11,7 @@ use tokio::runtime::Handle;
 use unanimo_core::error_chain;
 use unanimo_mariadb::{ConnectError, Connector, SessionKey, Sql as Branch};
 
-use super::mysql_async::encode;
+use super::mysql_async::{UNUSABLE, encode};
 use crate::database::{Column, Connection, Database, Row};
 use crate::sql::{BoxError, Dialect, Sql, Value};
 
@@ -82,6 +82,7 @@ impl Database for MariaDbConnector {
             key,
             has_begun: false,
             has_failed: false,
+            was_cancelled: false,
         })
     }
 }
@@ -101,16 +102,22 @@ pub struct MariaDbConnection {
     /// Whether [`Sql::execute`] or [`Connection::query`] has failed since the transaction began: MariaDB would still commit the other
     /// statements. Statements that run directly on the [`Conn`] are not tracked.
     has_failed: bool,
+    /// Whether a statement has followed a cancelled one. It has cleared the driver's own flag.
+    was_cancelled: bool,
 }
 
 impl MariaDbConnection {
     /// The connection. Returns an error if the future of a statement was dropped before its reply: the next statement would receive that
     /// reply.
     fn checked_connection(&mut self) -> Result<&mut Conn, BoxError> {
-        match self.connection.is_disconnected() {
-            true => Err("the connection is closed, or a statement on it was cancelled in flight".into()),
-            false => Ok(&mut self.connection),
+        match self.is_usable() {
+            true => Ok(&mut self.connection),
+            false => Err(UNUSABLE.into()),
         }
+    }
+
+    fn is_usable(&self) -> bool {
+        !self.was_cancelled && !self.connection.is_disconnected()
     }
 }
 
@@ -118,7 +125,7 @@ impl Drop for MariaDbConnection {
     /// Kills the session if a statement may be running. The server does not notice a closed socket while it waits for a row lock, so
     /// abandoned sessions would keep their locks, and fill the server.
     fn drop(&mut self) {
-        if self.connection.is_disconnected()
+        if !self.is_usable()
             && let Ok(runtime) = Handle::try_current()
         {
             let (connector, key) = (Arc::clone(&self.connector), self.key);
@@ -141,6 +148,7 @@ impl Deref for MariaDbConnection {
 
 impl DerefMut for MariaDbConnection {
     fn deref_mut(&mut self) -> &mut Conn {
+        self.was_cancelled = !self.is_usable();
         &mut self.connection
     }
 }

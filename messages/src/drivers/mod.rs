@@ -17,6 +17,8 @@ mod tokio_postgres;
 
 #[cfg(feature = "mariadb")]
 pub use self::mariadb::{MariaDbConnection, MariaDbConnector};
+#[cfg(feature = "mariadb")]
+pub(crate) use self::mysql_async::check_usable;
 #[cfg(feature = "postgres")]
 pub use self::postgres::{PostgresConnection, PostgresConnector};
 #[cfg(feature = "tokio-postgres")]

@@ -13,12 +13,24 @@ use crate::sql::{BoxError, Dialect, Sql, Value};
 /// for those tables have to go through the server's conversion.
 const OWN_TABLES: &str = "unanimo_";
 
+pub(super) const UNUSABLE: &str =
+    "the connection is closed, or a statement on it was cancelled in flight; connect again";
+
+/// Fails if the future of a statement was dropped before its reply: the next statement would receive that reply.
+pub(crate) fn check_usable(connection: &Conn) -> Result<(), BoxError> {
+    match connection.is_disconnected() {
+        true => Err(UNUSABLE.into()),
+        false => Ok(()),
+    }
+}
+
 impl Sql for Conn {
     fn dialect(&self) -> Dialect {
         Dialect::MariaDb
     }
 
     async fn execute(&mut self, statement: &'static str, values: &[Value<'_>]) -> Result<u64, BoxError> {
+        check_usable(self)?;
         let (statement, parameters) = encode(statement, values);
         self.exec_drop(statement, parameters).await?;
         Ok(self.affected_rows())
@@ -31,6 +43,7 @@ impl Sql for Transaction<'_> {
     }
 
     async fn execute(&mut self, statement: &'static str, values: &[Value<'_>]) -> Result<u64, BoxError> {
+        check_usable(self)?;
         let (statement, parameters) = encode(statement, values);
         self.exec_drop(statement, parameters).await?;
         Ok(self.affected_rows())

@@ -20,6 +20,7 @@ use unanimo_core::error_chain;
 use unanimo_mariadb::Connector;
 
 use crate::database::with_timeout;
+use crate::drivers::check_usable;
 use crate::message::Message;
 use crate::outbox::tables::{Table, tables};
 use crate::relay::gaps::{Gaps, RowUse};
@@ -338,6 +339,10 @@ impl MariaDbOutbox {
             self.value(CHECK).await?;
         let problems = [
             (
+                matches!(self.connection.server_version(), (10, ..6, _)),
+                "the server lacks json_table, so the relay cannot delete messages: use MariaDB 10.6 or later",
+            ),
+            (
                 may_miss_rows,
                 "innodb_autoinc_lock_mode is 2, so the relay could miss messages: set it to 1 in the server's configuration, and \
                  restart the server",
@@ -452,6 +457,7 @@ impl MariaDbOutbox {
     }
 
     async fn run(&mut self, statement: &str) -> Result<(), BoxError> {
+        check_usable(&self.connection)?;
         with_timeout(TIMEOUT, self.connection.query_drop(statement)).await
     }
 
@@ -463,6 +469,7 @@ impl MariaDbOutbox {
 
     /// Converts the rows itself, because the driver would panic on an unexpected value.
     pub(crate) async fn rows<T: FromRow>(&mut self, query: &str) -> Result<Vec<T>, BoxError> {
+        check_usable(&self.connection)?;
         let rows: Vec<mysql_async::Row> = with_timeout(TIMEOUT, self.connection.query(query)).await?;
         // The driver's error is discarded, because it would reveal the row's payload.
         let unexpected = |_| "a row has an unexpected type, or text that is not UTF-8".into();

@@ -11,6 +11,8 @@ use crate::relay::refused_messages::RefusedMessage;
 use crate::sql::BoxError;
 
 /// The messages of an outbox that the broker has refused, for operators. Works with or without a running relay.
+///
+/// On MariaDB all calls fail after one was cancelled or has timed out: drop this value, which releases its row locks, and connect again.
 pub struct Refusals {
     outbox: OutboxConnection,
     /// Stays set if a call of `discard` fails or is cancelled, so that the next change rolls its transaction back.

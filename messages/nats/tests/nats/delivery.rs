@@ -92,9 +92,10 @@ async fn extreme_options_are_clamped() {
     let stream = create_stream(&url, topic, Config::default()).await;
     publish(&NatsPublisher::new(options(&url)), &message(topic, "a", 0)).await;
     let (second, year) = (Duration::from_secs(1), Duration::from_secs(365 * 24 * 3600));
+    let most = i64::try_from(tokio::sync::Semaphore::MAX_PERMITS).unwrap();
     for (name, given, expected) in [
         ("zero", (0, Duration::ZERO), (1, second)),
-        ("unlimited", (usize::MAX, Duration::MAX), (i64::MAX, year)),
+        ("unlimited", (usize::MAX, Duration::MAX), (most, year)),
     ] {
         let mut options = options(&url);
         (options.prefetch, options.redeliver_after) = given;

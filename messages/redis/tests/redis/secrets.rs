@@ -6,7 +6,7 @@ use local_processes::{RedisServer, make_certificates};
 use unanimo_messages::{PublishError, Publisher as _};
 use unanimo_messages_redis::{RedisOptions, RedisPublisher, RedisSubscriber};
 
-use crate::outcomes::{publish, publish_until};
+use crate::outcomes::{publish, publish_until, subscription_refusal};
 use crate::passwords::{wait_for_delivery, wait_for_error};
 use crate::server::options;
 use crate::support::{fresh_folder, message};
@@ -33,6 +33,38 @@ async fn a_changed_password_needs_no_restart() {
     fs::write(&file, "\u{feff}second\r\n").unwrap();
     publish_until(&publisher, Result::is_ok).await;
     wait_for_delivery(&mut subscriber).await;
+}
+
+#[tokio::test]
+async fn a_failed_login_names_its_cause_without_the_password() {
+    let refusal = async |server: &RedisServer| {
+        let options = options(&format!("redis://:secret@{}", server.address()));
+        let (is_permanent, reason) =
+            subscription_refusal(RedisSubscriber::new(options, "orders", "billing")).await;
+        assert!(!reason.contains("secret"), "{reason}");
+        (is_permanent, reason)
+    };
+    let mut server = RedisServer::start(&fresh_folder(), &[]).unwrap();
+    let (is_permanent, reason) = refusal(&server).await;
+    assert!(is_permanent && reason.contains("has no password"), "{reason}");
+
+    let client = redis::Client::open(server.url()).unwrap();
+    let mut only = client.get_connection().unwrap();
+    redis::cmd("CONFIG")
+        .arg(&["SET", "maxclients", "1"])
+        .exec(&mut only)
+        .unwrap();
+    // The client sees the server's error or only the closed connection, depending on which comes first.
+    let (is_permanent, reason) = refusal(&server).await;
+    assert!(!is_permanent && reason.contains("maxclients"), "{reason}");
+
+    server.set(&[("rename-command AUTH", "LOGIN")]);
+    server.start_again().unwrap();
+    let (is_permanent, reason) = refusal(&server).await;
+    assert!(
+        is_permanent && reason.contains("answered AUTH with ERR"),
+        "{reason}"
+    );
 }
 
 #[tokio::test]

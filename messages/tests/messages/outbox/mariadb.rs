@@ -98,6 +98,19 @@ async fn a_crash_undoes_no_transaction_whose_message_was_sent() {
 }
 
 #[tokio::test]
+async fn a_relay_on_a_server_without_json_table_sends_nothing() {
+    log::start();
+    let server = start("outdated", &[("version", "10.5.29-MariaDB")]).await;
+    let world = TestOutbox::in_database("outdated", server.url("")).await;
+    world.commit("a1").await;
+    let broker = RefusingBroker::default();
+    let relay = world.relay(&broker).await;
+    wait_for_log(&["relay session failed", "use MariaDB 10.6 or later"]).await;
+    relay.stop().await;
+    assert_eq!(broker.deliveries(), 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_relay_that_cannot_delete_sends_nothing() {
     log::start();
     let server = start(

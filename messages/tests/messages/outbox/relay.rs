@@ -339,6 +339,34 @@ async fn a_backlog_keeps_its_order(world: TestOutbox) {
     world.wait_for(WAITING, 0).await;
 }
 
+/// The driver would return the reply of the cancelled statement to the next one.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cancelled_discard_ends_the_use_of_a_connection_to_mariadb() {
+    let world = TestOutbox::mariadb("cancelled_discard").await;
+    let broker = RefusingBroker::default();
+    broker.answer("a1", Answer::Refusal);
+    let _relay = world.relay(&broker).await;
+    world.commit("a1").await;
+    world.wait_for(STOPPED, 1).await;
+    let (mut refusals, mut locking) = (world.refusals().await, world.connect().await);
+    let number = refusals.list(0, 1).await.unwrap()[0].number;
+    locking
+        .run("begin; select 1 from unanimo_outbox for update")
+        .await;
+    let blocked = format!(
+        "select count(*) from information_schema.processlist where db = database() and info like 'delete % position = {number}'"
+    );
+    tokio::select! {
+        discarded = refusals.discard(number) => panic!("{discarded:?}"),
+        () = world.wait_for(&blocked, 1) => {}
+    }
+    locking.run("rollback").await;
+    let errors = [refusals.list(0, 1).await.err(), refusals.retry_all().await.err()];
+    for error in errors {
+        assert!(error.unwrap().to_string().contains("connect again"));
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_retry_takes_effect_after_a_cancelled_discard() {
     let world = TestOutbox::postgres("cancelled_discard").await;
