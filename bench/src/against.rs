@@ -167,7 +167,7 @@ impl Comparison {
             mode,
             in_flight,
             size,
-            lasting,
+            duration,
         } = self.one;
         let mut command = Command::new(program);
         if self.storage != Storage::default() {
@@ -180,7 +180,7 @@ impl Comparison {
             .args(["--in-flight", &in_flight.to_string()])
             .args(["--members", &size.members.to_string()])
             .args(["--nodes", &size.nodes.to_string()])
-            .args(["--seconds", &lasting.as_secs().to_string()])
+            .args(["--seconds", &duration.as_secs().to_string()])
             .arg("--data")
             .arg(folder.path())
             .stdin(Stdio::null())
@@ -279,7 +279,7 @@ mod tests {
                 mode: PaymentMode::Unanimo,
                 in_flight: 16,
                 size: Size::USUAL,
-                lasting: Duration::from_secs(1),
+                duration: Duration::from_secs(1),
             },
             pairs: 3,
         }

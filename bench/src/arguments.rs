@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bench::against::MIN_PAIRS;
 use bench::single_point::SinglePoint;
-use bench::{DatabaseUrl, MAX_MEMBERS, PaymentMode, PoolSizes, Size, Storage, VaultConfig};
+use bench::{BankConfig, DatabaseUrl, MAX_MEMBERS, PaymentMode, PoolSizes, Size, Storage};
 use clap::{ArgGroup, Args, Parser, Subcommand};
 use unanimo_core::{ClusterId, ParticipantId};
 
@@ -108,7 +108,7 @@ pub(crate) struct Bank {
     pools: PoolSizes,
 }
 
-impl From<Bank> for VaultConfig {
+impl From<Bank> for BankConfig {
     fn from(bank: Bank) -> Self {
         let postgres = bank.postgres.map(DatabaseUrl::Postgres);
         let mariadb = bank.mariadb.map(DatabaseUrl::MariaDb);
@@ -137,7 +137,7 @@ impl Arguments {
                 nodes: self.nodes,
                 members: self.members,
             },
-            lasting: Duration::from_secs(self.seconds),
+            duration: Duration::from_secs(self.seconds),
         })
     }
 }

@@ -4,6 +4,7 @@
 //! processes. `load` makes payments in alternating modes: as plain calls to the banks, and as transactions. `figures` computes the
 //! throughput, latency and resource usage of each mode. Figures are reported only if the balances add up at the end.
 
+mod bank;
 mod cluster;
 mod databases;
 mod experiments;
@@ -15,15 +16,15 @@ mod report;
 mod run;
 mod summary;
 mod system;
-mod vault;
 
 pub mod against;
 pub mod retained;
 pub mod single_point;
 pub mod sql_comparison;
 
+pub use bank::{BankConfig, ServingError, serve as serve_bank};
 pub use cluster::coordinator::{CoordinatorError, serve as serve_coordinator};
-pub use cluster::stage::StageError;
+pub use cluster::testbed::TestbedError;
 pub use cluster::world::{ClusterSettings, MAX_MEMBERS, Size};
 pub use databases::{DatabaseUrl, PoolSizes, Storage};
 pub use experiments::interleaving::MembersTurn;
@@ -38,7 +39,6 @@ pub use ratio::Ratio;
 pub use run::{Plan, Results, RunError, run};
 pub use summary::Summary;
 pub use system::disk::{DataFolderError, folder_on_disk};
-pub use vault::{ServingError, VaultConfig, serve as serve_bank};
 
 /// Alias of [`PaymentMode`], for backward compatibility with 0.1.0.
 pub use PaymentMode as Way;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde::Serialize;
 use tokio::time::Instant;
 
-use crate::cluster::stage::{Problem, Stage, StageError, on_stage};
+use crate::cluster::testbed::{Problem, Testbed, TestbedError, with_testbed};
 use crate::cluster::world::{ClusterSettings, Role, Size};
 use crate::experiments::interleaving::measure_interleaved;
 use crate::load::{Pace, PaymentMode};
@@ -40,8 +40,8 @@ pub async fn measure(
     decisions: u64,
     turns: Turns,
     progress: impl Fn(&str),
-) -> Result<RetentionCost, StageError> {
-    on_stage(settings, Size::USUAL, false, async |full| {
+) -> Result<RetentionCost, TestbedError> {
+    with_testbed(settings, Size::USUAL, false, async |full| {
         let mut retained = 0;
         while retained < decisions {
             progress(&format!("{retained} decisions are retained"));
@@ -51,7 +51,7 @@ pub async fn measure(
                 .made;
         }
         // Measured alternately, because the machine's speed may have changed while decisions accumulated.
-        let compared = on_stage(settings, Size::USUAL, false, async |new| {
+        let compared = with_testbed(settings, Size::USUAL, false, async |new| {
             measure_interleaved(new, full, MEASURED, turns).await
         });
         let (new, filled) = compared.await.map_err(Box::new)?;
@@ -68,14 +68,14 @@ pub async fn measure(
 }
 
 /// Kills and restarts a follower, and waits until it has caught up.
-async fn restart(stage: &mut Stage<'_>) -> Result<Duration, Problem> {
-    let leader = stage.observer.wait_for_leader().await?;
+async fn restart(testbed: &mut Testbed<'_>) -> Result<Duration, Problem> {
+    let leader = testbed.observer.wait_for_leader().await?;
     let follower = if leader.node == 1 { 2 } else { 1 };
     let role = Role::Coordinator(follower);
-    stage.world.kill(role)?;
+    testbed.world.kill(role)?;
     let started = Instant::now();
-    stage.world.restart(role)?;
-    stage
+    testbed.world.restart(role)?;
+    testbed
         .observer
         .wait_until_applied(follower, leader.applied_index)
         .await?;

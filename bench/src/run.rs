@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use thiserror::Error;
 
-use crate::cluster::stage::StageError;
+use crate::cluster::testbed::TestbedError;
 use crate::experiments::interleaving::measure_members;
 use crate::experiments::leader_kill::{self, LeaderKills};
 use crate::experiments::{single_transaction, tls_cost};
@@ -56,7 +56,7 @@ pub struct Results {
 pub enum RunError {
     /// A cluster failed.
     #[error(transparent)]
-    Stage(#[from] StageError),
+    Testbed(#[from] TestbedError),
     /// Payments were acknowledged without a forced write.
     #[error(
         "{mode:?} requested {syncs:.2} forced writes per payment at 1 in flight, expected at least 1; payments are not durable; run aborted"
@@ -115,7 +115,7 @@ impl Plan {
             ],
             turns: Turns {
                 count: 5,
-                lasting: Duration::from_secs(2),
+                duration: Duration::from_secs(2),
             },
             open_loop: true,
             groups: const { NonZeroUsize::new(3).unwrap() },
@@ -132,7 +132,7 @@ impl Plan {
             points: points.into(),
             turns: Turns {
                 count: 5,
-                lasting: Duration::from_millis(700),
+                duration: Duration::from_millis(700),
             },
             open_loop: false,
             groups: NonZeroUsize::MIN,

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use crate::cluster::stage::{StageError, on_stage};
+use crate::cluster::testbed::{TestbedError, with_testbed};
 use crate::{ClusterSettings, Figures, Pace, PaymentMode, Size};
 
 /// A single point.
@@ -18,7 +18,7 @@ pub struct SinglePoint {
     /// Number of banks and of coordinators.
     pub size: Size,
     /// Duration of the measurement.
-    pub lasting: Duration,
+    pub duration: Duration,
 }
 
 /// The result of measuring a [`SinglePoint`].
@@ -31,12 +31,12 @@ pub struct PointReport {
 }
 
 /// Measures one point in a single slice.
-pub async fn measure(settings: &ClusterSettings, one: SinglePoint) -> Result<PointReport, StageError> {
-    on_stage(settings, one.size, false, async |stage| {
-        let slice = stage
-            .slice(one.mode, Pace::InFlight(one.in_flight), one.lasting)
+pub async fn measure(settings: &ClusterSettings, one: SinglePoint) -> Result<PointReport, TestbedError> {
+    with_testbed(settings, one.size, false, async |testbed| {
+        let slice = testbed
+            .slice(one.mode, Pace::InFlight(one.in_flight), one.duration)
             .await?;
-        let leader = stage.observer.wait_until_idle().await?.node;
+        let leader = testbed.observer.wait_until_idle().await?.node;
         Ok(PointReport {
             figures: Figures::of(&[slice]),
             leader: format!("coordinator-{leader}"),

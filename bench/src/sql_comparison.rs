@@ -8,7 +8,7 @@ use serde::Serialize;
 use thiserror::Error;
 use unanimo_postgres::BoxError;
 
-use crate::cluster::stage::{StageError, on_stage};
+use crate::cluster::testbed::{TestbedError, with_testbed};
 use crate::experiments::promise_writes::count_promise_writes;
 use crate::figures::Slice;
 use crate::ratio::{Ratio, write_ratios};
@@ -64,7 +64,7 @@ pub struct SqlRatios {
 pub enum SqlComparisonError {
     /// A cluster failed.
     #[error(transparent)]
-    Stage(#[from] StageError),
+    Testbed(#[from] TestbedError),
     /// The forced writes of promises cannot be counted.
     #[error("cannot count the forced writes of promises: {0}")]
     PromiseWrites(BoxError),
@@ -85,7 +85,7 @@ pub async fn measure(
         let mut point = Point::new(Pace::InFlight(in_flight));
         point.modes = vec![PaymentMode::Baseline, PaymentMode::Prepared, PaymentMode::Unanimo];
         progress(&point.to_string());
-        MeasuredPoint::measure(settings, point, turns, plan.turns.lasting).await
+        MeasuredPoint::measure(settings, point, turns, plan.turns.duration).await
     };
     let [one, sixteen, sixty_four] = [point(1).await?, point(16).await?, point(64).await?];
     let per_second = |slice: &Slice| slice.per_second;
@@ -123,14 +123,14 @@ impl MeasuredPoint {
         settings: &ClusterSettings,
         point: Point,
         turns: usize,
-        lasting: Duration,
-    ) -> Result<Self, StageError> {
+        duration: Duration,
+    ) -> Result<Self, TestbedError> {
         let (pace, mut modes) = (point.pace, point.modes.clone());
-        let slices = on_stage(settings, point.size, point.hot, async |stage| {
+        let slices = with_testbed(settings, point.size, point.hot, async |testbed| {
             let mut slices: BTreeMap<PaymentMode, Vec<Slice>> = BTreeMap::new();
             for _ in 0..turns {
                 for &mode in &modes {
-                    let slice = stage.slice(mode, pace, lasting).await?;
+                    let slice = testbed.slice(mode, pace, duration).await?;
                     slices.entry(mode).or_default().push(slice);
                 }
                 // The order alternates, so that a machine that slows down favours no mode.

@@ -57,11 +57,11 @@ impl DecisionObserver {
 
     /// Called when a process receives or acts on an outcome. Checks that the outcome matches the decision, and is on the disks of a quorum
     /// (R2).
-    pub(crate) fn check_received(&self, who: &str, transaction: TransactionId, commit: bool) {
+    pub(crate) fn check_received(&self, host: &str, transaction: TransactionId, commit: bool) {
         let decision = self.get(transaction);
         if decision.as_ref().map(Decision::is_commit) != Some(commit) {
             let word = if commit { "Commit" } else { "Abort" };
-            let what = format!("{who} received {word} for {transaction}, but the decision is {decision:?}");
+            let what = format!("{host} received {word} for {transaction}, but the decision is {decision:?}");
             self.notes.violate("received_before_decided", what);
         }
         let durable = self
@@ -72,7 +72,7 @@ impl DecisionObserver {
         if durable * 2 <= self.logs.len() {
             let nodes = self.logs.len();
             let what = format!(
-                "{who} received the outcome of {transaction}, which is on the disks of {durable} of {nodes} nodes"
+                "{host} received the outcome of {transaction}, which is on the disks of {durable} of {nodes} nodes"
             );
             self.notes.violate("received_before_durable", what);
         }

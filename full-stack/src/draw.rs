@@ -31,7 +31,7 @@ impl SeededRng {
     }
 
     /// True with this probability in percent.
-    pub(crate) fn chance(&mut self, percent: u64) -> bool {
+    pub(crate) fn with_probability(&mut self, percent: u64) -> bool {
         self.number() % 100 < percent
     }
 

@@ -61,9 +61,9 @@ impl Notes {
     }
 
     /// Adds a line to the trace.
-    pub(crate) fn trace(&self, who: &str, what: impl AsRef<str>) {
+    pub(crate) fn trace(&self, host: &str, what: impl AsRef<str>) {
         let now = self.now();
-        let line = format!("{:>9.3} {who:<3} {}\n", now.as_secs_f64(), what.as_ref());
+        let line = format!("{:>9.3} {host:<3} {}\n", now.as_secs_f64(), what.as_ref());
         let mut shared = self.lock();
         shared.hash.update(line.as_bytes());
         shared.lines += 1;

@@ -167,7 +167,7 @@ impl Plan {
             fault_phase: milliseconds(rng.between(4_000, 10_000)),
             faults: Vec::new(),
             marker_sync_fails_on: None,
-            power_loss_at_end: rng.chance(50),
+            power_loss_at_end: rng.with_probability(50),
         };
         if plan.window.as_secs() == SHORT_WINDOW_SECONDS {
             // Long enough for transactions to expire during the faults.
@@ -175,7 +175,7 @@ impl Plan {
         }
         plan.faults = plan.draw_faults();
         let mut rng = SeededRng::new(seed, "unmarked");
-        if rng.chance(12) {
+        if rng.with_probability(12) {
             plan.marker_sync_fails_on = Some(rng.pick(&plan.coordinator_hosts()).clone());
         }
         plan
@@ -211,7 +211,10 @@ impl Plan {
     fn draw_faults(&self) -> Vec<ScheduledFault> {
         let mut rng = SeededRng::new(self.seed, "faults");
         // Each run omits some kinds of faults, so that the others also occur without them.
-        let kinds: Vec<&str> = Fault::KINDS.into_iter().filter(|_| rng.chance(60)).collect();
+        let kinds: Vec<&str> = Fault::KINDS
+            .into_iter()
+            .filter(|_| rng.with_probability(60))
+            .collect();
         let mut faults = Vec::new();
         if kinds.is_empty() {
             return faults;
@@ -225,7 +228,7 @@ impl Plan {
             faults.push(ScheduledFault {
                 at: Duration::from_millis(at),
                 // Half of the faults are shorter than an election.
-                lasting: Duration::from_millis(if rng.chance(50) {
+                lasting: Duration::from_millis(if rng.with_probability(50) {
                     rng.between(5, 300)
                 } else {
                     rng.between(300, 2_500)
@@ -241,7 +244,7 @@ impl Plan {
         let (coordinators, participants) = (self.coordinator_hosts(), self.participant_hosts());
         let machines = [coordinators.as_slice(), participants.as_slice()].concat();
         let leader = LEADER.to_owned();
-        let host = if rng.chance(35) {
+        let host = if rng.with_probability(35) {
             leader
         } else {
             rng.pick(&machines).clone()
@@ -251,7 +254,7 @@ impl Plan {
         let one = rng.pick(&coordinators).clone();
         others.retain(|other| *other != one);
         let other = rng.pick(&others).clone();
-        let (from, to) = if rng.chance(50) {
+        let (from, to) = if rng.with_probability(50) {
             (one, other)
         } else {
             (other, one)
@@ -277,7 +280,7 @@ impl Plan {
                     host,
                     part,
                     syncs: rng.between(1, most),
-                    data_is_gone: rng.chance(50),
+                    data_is_gone: rng.with_probability(50),
                 }
             }
             "isolated" => Fault::Isolated(host),
@@ -292,7 +295,7 @@ impl Plan {
                 let short = self.window.as_secs() == SHORT_WINDOW_SECONDS;
                 let farthest = if short { 2_000 } else { 300_000 };
                 let far = rng.between(100, farthest) as i64;
-                let by_ms = if rng.chance(50) { far } else { -far };
+                let by_ms = if rng.with_probability(50) { far } else { -far };
                 Fault::ClockJump { host, by_ms }
             }
             other => unreachable!("unknown fault kind {other}"),

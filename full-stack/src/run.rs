@@ -9,7 +9,7 @@ use std::time::{Duration, SystemTime};
 
 use turmoil::Sim;
 
-use crate::cluster::bank::Vault;
+use crate::cluster::bank::AccountStore;
 use crate::cluster::hosts::{coordinate, participate};
 use crate::cluster::initiator::{Initiator, Signals};
 use crate::cluster::ledger::Ledger;
@@ -103,8 +103,8 @@ fn machines(plan: &Plan, notes: &Notes) -> Result<BTreeMap<String, Machine>, una
         machines.insert(name, machine);
     }
     for name in plan.participant_hosts() {
-        let vault = Vault::new(plan.accounts, plan.balance)?;
-        let machine = Machine::new(plan.seed, &name, Some(vault), notes);
+        let store = AccountStore::new(plan.accounts, plan.balance)?;
+        let machine = Machine::new(plan.seed, &name, Some(store), notes);
         machines.insert(name, machine);
     }
     if let Some(name) = &plan.marker_sync_fails_on {
@@ -300,10 +300,10 @@ impl Run {
         }
     }
 
-    fn inject(&mut self, number: u64, fault: Fault, lasting: Duration) {
+    fn inject(&mut self, number: u64, fault: Fault, duration: Duration) {
         let leader = format!("c{}", self.leader.load(Ordering::Relaxed));
         let fault = fault.with_leader(&leader);
-        let ends = self.sim.elapsed() + lasting;
+        let ends = self.sim.elapsed() + duration;
         let is_down = |host: &String| self.restart_at.contains_key(host);
         let host = match &fault {
             Fault::Kill(host)
@@ -318,12 +318,12 @@ impl Run {
             return;
         }
         self.notes
-            .trace("", format!("{fault:?} for {} ms", lasting.as_millis()));
+            .trace("", format!("{fault:?} for {} ms", duration.as_millis()));
         *self.faults.entry(fault.kind().to_owned()).or_default() += 1;
         match &fault {
-            Fault::Kill(host) => self.kill(host, lasting),
-            Fault::PowerLoss(host) => self.lose_power(host, lasting),
-            Fault::PowerLossEverywhere => self.lose_power_everywhere(lasting),
+            Fault::Kill(host) => self.kill(host, duration),
+            Fault::PowerLoss(host) => self.lose_power(host, duration),
+            Fault::PowerLossEverywhere => self.lose_power_everywhere(duration),
             Fault::PowerCut { host, operations } => self.machines[host].cut_power_in(*operations),
             Fault::FailedSync {
                 host,
@@ -428,16 +428,16 @@ impl Run {
         self.sim.bounce(name);
     }
 
-    fn kill(&mut self, name: &str, lasting: Duration) {
+    fn kill(&mut self, name: &str, duration: Duration) {
         self.note_statistics(name);
         self.machines[name].stop_disks();
         self.sim.crash(name);
         self.machines[name].after_kill();
         self.restart_at
-            .insert(name.to_owned(), self.sim.elapsed() + lasting);
+            .insert(name.to_owned(), self.sim.elapsed() + duration);
     }
 
-    fn lose_power(&mut self, name: &str, lasting: Duration) {
+    fn lose_power(&mut self, name: &str, duration: Duration) {
         self.note_statistics(name);
         // Isolates the machine first, because its peers must not see its connections close: a machine without power sends nothing.
         let number = self.next_number;
@@ -448,14 +448,14 @@ impl Run {
         self.sim.crash(name);
         self.machines[name].after_power_loss();
         self.restart_at
-            .insert(name.to_owned(), self.sim.elapsed() + lasting);
+            .insert(name.to_owned(), self.sim.elapsed() + duration);
     }
 
-    fn lose_power_everywhere(&mut self, lasting: Duration) {
+    fn lose_power_everywhere(&mut self, duration: Duration) {
         let names: Vec<String> = self.machines.keys().cloned().collect();
         for name in names {
             if !self.restart_at.contains_key(&name) {
-                self.lose_power(&name, lasting);
+                self.lose_power(&name, duration);
             }
         }
     }

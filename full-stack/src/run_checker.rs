@@ -9,7 +9,7 @@ use unanimo_core::{Decision, TransactionId};
 use unanimo_proto::storage::{decode_decision_record, decode_horizon};
 use unanimo_table::{Entry, Table, TableError};
 
-use crate::cluster::bank::Vault;
+use crate::cluster::bank::AccountStore;
 use crate::cluster::history::Answer;
 use crate::cluster::history::{Evidence, ParticipantState};
 use crate::cluster::ledger::{Ledger, RequestedTransaction};
@@ -184,8 +184,8 @@ impl RunChecker<'_> {
     fn check_balances(&self, asked: &BTreeMap<TransactionId, RequestedTransaction>, effects: &Effects) {
         let mut total = 0;
         for machine in self.participants() {
-            let Some(vault) = &machine.vault else { continue };
-            let balances = match vault.balances() {
+            let Some(store) = &machine.store else { continue };
+            let balances = match store.balances() {
                 Ok(balances) => balances,
                 Err(error) => return self.notes.violate("unreadable", error.to_string()),
             };
@@ -223,8 +223,8 @@ impl RunChecker<'_> {
     pub(crate) fn write_evidence(&self, folder: &Path) -> Result<(), Box<dyn std::error::Error>> {
         let mut participants = BTreeMap::new();
         for machine in self.participants() {
-            if let Some(vault) = &machine.vault {
-                participants.insert(machine.name.to_string(), collect_evidence(machine, vault)?);
+            if let Some(store) = &machine.store {
+                participants.insert(machine.name.to_string(), collect_evidence(machine, store)?);
             }
         }
         let mut outcomes = BTreeMap::new();
@@ -316,12 +316,12 @@ impl RunChecker<'_> {
     }
 
     fn participants(&self) -> impl Iterator<Item = &Machine> {
-        self.machines.values().filter(|machine| machine.vault.is_some())
+        self.machines.values().filter(|machine| machine.store.is_some())
     }
 
     /// The decision tables, by node.
     fn tables(&self) -> Result<Vec<(String, Vec<Entry>)>, TableError> {
-        let nodes = self.machines.values().filter(|machine| machine.vault.is_none());
+        let nodes = self.machines.values().filter(|machine| machine.store.is_none());
         nodes
             .map(|node| Ok((node.name.to_string(), node.table.scan(&[], None, usize::MAX)?)))
             .collect()
@@ -349,9 +349,9 @@ impl RunChecker<'_> {
     fn effects(&self) -> Result<Effects, TableError> {
         let mut effects = Effects::new();
         for machine in self.participants() {
-            let Some(vault) = &machine.vault else { continue };
-            for transaction in vault.applied()?.into_keys() {
-                if transaction == Vault::opening() {
+            let Some(store) = &machine.store else { continue };
+            for transaction in store.applied()?.into_keys() {
+                if transaction == AccountStore::opening() {
                     continue;
                 }
                 let participants = effects.entry(transaction).or_default();
@@ -365,7 +365,7 @@ impl RunChecker<'_> {
 /// The evidence of a participant: its disks and tables, and its counters if it runs.
 fn collect_evidence(
     machine: &Machine,
-    vault: &Vault,
+    store: &AccountStore,
 ) -> Result<ParticipantState, Box<dyn std::error::Error>> {
     let promises = Promises::read(&machine.journal.with_deleted_files())?;
     let (in_doubt, holding) = match machine.participant() {
@@ -376,8 +376,8 @@ fn collect_evidence(
         None => (promises.open(), 0),
     };
     Ok(ParticipantState {
-        balances: vault.balances()?,
-        applied: vault.applied()?,
+        balances: store.balances()?,
+        applied: store.applied()?,
         promises,
         refused_messages: machine.refused(),
         in_doubt,
@@ -424,8 +424,8 @@ mod tests {
             let branches = BTreeMap::from([change("p1", -5), change("p2", 5)]);
             ledger.submit("i1", transaction, &branches);
             let machine = |host: &str| {
-                let vault = Vault::new(1, 100).unwrap();
-                (host.to_owned(), Machine::new(1, host, Some(vault), &notes))
+                let store = AccountStore::new(1, 100).unwrap();
+                (host.to_owned(), Machine::new(1, host, Some(store), &notes))
             };
             Self {
                 plan,
@@ -446,8 +446,8 @@ mod tests {
             let mut batch = Batch::new();
             batch.put("account/0", balance.to_string());
             batch.put(format!("applied/{}", self.transaction), "");
-            let vault = self.machines[host].vault.as_ref().unwrap();
-            vault.table.apply(batch).unwrap();
+            let store = self.machines[host].store.as_ref().unwrap();
+            store.table.apply(batch).unwrap();
             self
         }
 

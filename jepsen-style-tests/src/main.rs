@@ -463,7 +463,7 @@ impl CommonArguments {
         };
         Ok(Plan {
             seed: seeded,
-            lasting: Duration::from_secs(self.seconds),
+            duration: Duration::from_secs(self.seconds),
             clients: 8,
             layout: Layout {
                 coordinators: self.nodes,

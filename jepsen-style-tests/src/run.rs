@@ -13,7 +13,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::{JoinHandle, JoinSet};
 
 use crate::checker::{self, Case, Verdict};
-use crate::cluster::{Addresses, Cluster, ClusterError, Layout, Place, Product, Settings, sweep_disks};
+use crate::cluster::{Addresses, Cluster, ClusterError, Layout, Product, Settings, Topology, sweep_disks};
 use crate::evidence::{add_files, collect};
 use crate::history::{Answer, Call, HistoryError, Recorder, Step, Style};
 use crate::nemesis::{Fault, InjectedFault};
@@ -44,7 +44,7 @@ pub struct Plan {
     /// Determines the random choices of the run's plan.
     pub seed: Seed,
     /// Duration of the load and the faults.
-    pub lasting: Duration,
+    pub duration: Duration,
     /// Number of clients.
     pub clients: usize,
     /// Number of nodes and participants.
@@ -111,9 +111,9 @@ pub enum RunError {
 pub async fn run(plan: Plan) -> Result<RunResult, RunError> {
     sweep_disks();
     let unusable = |source| RunError::Network { source };
-    let (place, addresses) = Place::best(plan.layout, plan.seed).map_err(unusable)?;
-    let runtime = ClientRuntime(Some(place.clients_runtime().map_err(unusable)?));
-    let mut running = runtime.spawn(run_in_namespace(plan, place, addresses));
+    let (topology, addresses) = Topology::best(plan.layout, plan.seed).map_err(unusable)?;
+    let runtime = ClientRuntime(Some(topology.clients_runtime().map_err(unusable)?));
+    let mut running = runtime.spawn(run_in_namespace(plan, topology, addresses));
     let signal = tokio::select! {
         ended = &mut running => return match ended {
             Ok(result) => result,
@@ -162,7 +162,11 @@ pub(crate) async fn interrupted() -> &'static str {
 }
 
 /// Executes a run in the clients' network namespace.
-async fn run_in_namespace(mut plan: Plan, place: Place, addresses: Addresses) -> Result<RunResult, RunError> {
+async fn run_in_namespace(
+    mut plan: Plan,
+    topology: Topology,
+    addresses: Addresses,
+) -> Result<RunResult, RunError> {
     let data = plan.folder.join("data");
     make(&data)?;
     let unavailable = take_unavailable(&mut plan.faults);
@@ -173,7 +177,14 @@ async fn run_in_namespace(mut plan: Plan, place: Place, addresses: Addresses) ->
         plain_text: plan.plain_text,
         segment_mib: plan.segment_mib,
     };
-    let mut cluster = Cluster::start_with(place, addresses, &plan.executable, &data, plan.layout, settings)?;
+    let mut cluster = Cluster::start_with(
+        topology,
+        addresses,
+        &plan.executable,
+        &data,
+        plan.layout,
+        settings,
+    )?;
     cluster.wait_for_leader(START).await?;
     let history_file = plan.folder.join("history.jsonl");
     // The history begins after the opening transactions.
@@ -218,7 +229,7 @@ async fn run_in_namespace(mut plan: Plan, place: Place, addresses: Addresses) ->
         seed: plan.seed.0,
         workload: plan.workload.name().to_owned(),
         layout: plan.layout,
-        seconds: plan.lasting.as_secs(),
+        seconds: plan.duration.as_secs(),
         command: plan.command,
         findings,
         faults,
@@ -364,7 +375,7 @@ async fn disturb(
 ) -> (Vec<InjectedFault>, Vec<String>) {
     let mut random = plan.seed.stream("schedule");
     let begun = tokio::time::Instant::now();
-    let deadline = begun + plan.lasting.saturating_sub(QUIET);
+    let deadline = begun + plan.duration.saturating_sub(QUIET);
     let mut disturbance = FaultInjector {
         recorder: recorder.clone(),
         injected: Vec::new(),
@@ -384,8 +395,8 @@ async fn disturb(
             fault.collect_data(cluster).await;
         }
         disturbance.restart_exited(cluster, "before the next fault").await;
-        let place = turn % plan.faults.len();
-        let fault = &mut plan.faults[place];
+        let index = turn % plan.faults.len();
+        let fault = &mut plan.faults[index];
         for attempt in 1..=ATTEMPTS {
             // The number of random draws may depend on the cluster's behaviour, so each attempt has its own random stream.
             let stream = format!("{} in turn {turn}, attempt {attempt}", fault.name());

@@ -14,7 +14,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use jepsen_style_tests::cluster::{Cluster, Layout, Member, Place, disks_unavailable};
+use jepsen_style_tests::cluster::{Cluster, Layout, Member, Topology, disks_unavailable};
 use jepsen_style_tests::network::{self, Flapping, Host, Link, Network, Reordering, Rule};
 use jepsen_style_tests::random::Seed;
 
@@ -61,7 +61,7 @@ fn round_trip(network: &Network, timeout: Duration) -> io::Result<Duration> {
         let begun = Instant::now();
         let mut connection = TcpStream::connect_timeout(&(TWO.address(), 7000).into(), timeout)?;
         connection.set_read_timeout(Some(TIMEOUT))?;
-        let message: Vec<u8> = (0..MESSAGE).map(|place| (place % 251) as u8).collect();
+        let message: Vec<u8> = (0..MESSAGE).map(|index| (index % 251) as u8).collect();
         connection.write_all(&message)?;
         connection.shutdown(Shutdown::Write)?;
         let mut back = Vec::new();
@@ -259,9 +259,9 @@ fn start(folder: &std::path::Path) -> Cluster {
         participants: 1,
         replaced: 0,
     };
-    let (place, addresses) = Place::best(layout, Seed(7)).unwrap();
+    let (topology, addresses) = Topology::best(layout, Seed(7)).unwrap();
     let executable = PathBuf::from(env!("CARGO_BIN_EXE_jepsen-style-tests"));
-    Cluster::start_at(place, addresses, &executable, folder, layout).unwrap()
+    Cluster::start_at(topology, addresses, &executable, folder, layout).unwrap()
 }
 
 #[test]

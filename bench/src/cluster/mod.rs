@@ -2,5 +2,5 @@
 
 pub(crate) mod coordinator;
 pub(crate) mod observer;
-pub(crate) mod stage;
+pub(crate) mod testbed;
 pub(crate) mod world;

@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 
-use crate::cluster::stage::{Problem, Stage, StageError, on_stage};
+use crate::cluster::testbed::{Problem, Testbed, TestbedError, with_testbed};
 use crate::figures::{Slice, median};
 use crate::{ClusterSettings, Pace, PaymentMode, Size, Turns};
 
@@ -22,13 +22,13 @@ pub struct MembersTurn {
 pub(crate) async fn measure_members(
     settings: &ClusterSettings,
     turns: Turns,
-) -> Result<Vec<MembersTurn>, StageError> {
+) -> Result<Vec<MembersTurn>, TestbedError> {
     let size = |members| Size {
         members,
         ..Size::USUAL
     };
-    on_stage(settings, size(2), false, async |two| {
-        let compared = on_stage(settings, size(10), false, async |ten| {
+    with_testbed(settings, size(2), false, async |two| {
+        let compared = with_testbed(settings, size(10), false, async |ten| {
             measure_interleaved(two, ten, MEMBERS_LOAD, turns).await
         });
         let (two, ten) = compared.await.map_err(Box::new)?;
@@ -48,8 +48,8 @@ pub(crate) fn ten_over_two(turns: &[MembersTurn]) -> f64 {
 
 /// Measures transactions on both clusters alternately.
 pub(crate) async fn measure_interleaved(
-    one: &mut Stage<'_>,
-    other: &mut Stage<'_>,
+    one: &mut Testbed<'_>,
+    other: &mut Testbed<'_>,
     pace: Pace,
     turns: Turns,
 ) -> Result<(Vec<Slice>, Vec<Slice>), Problem> {
@@ -57,11 +57,11 @@ pub(crate) async fn measure_interleaved(
     for turn in 0..turns.count {
         // The order alternates, so that a machine that slows down favours neither cluster.
         if turn % 2 == 0 {
-            ones.push(one.slice(PaymentMode::Unanimo, pace, turns.lasting).await?);
+            ones.push(one.slice(PaymentMode::Unanimo, pace, turns.duration).await?);
         }
-        others.push(other.slice(PaymentMode::Unanimo, pace, turns.lasting).await?);
+        others.push(other.slice(PaymentMode::Unanimo, pace, turns.duration).await?);
         if turn % 2 == 1 {
-            ones.push(one.slice(PaymentMode::Unanimo, pace, turns.lasting).await?);
+            ones.push(one.slice(PaymentMode::Unanimo, pace, turns.duration).await?);
         }
     }
     Ok((ones, others))

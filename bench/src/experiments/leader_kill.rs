@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde::Serialize;
 use tokio::time::{Instant, sleep_until};
 
-use crate::cluster::stage::{Problem, Stage, StageError, on_stage};
+use crate::cluster::testbed::{Problem, Testbed, TestbedError, with_testbed};
 use crate::cluster::world::{ClusterSettings, Role, Size};
 use crate::load::{Call, Pace, PaymentMode};
 
@@ -63,19 +63,19 @@ struct Outage {
 }
 
 /// Kills the leader several times under load, and restarts it each time.
-pub(crate) async fn measure(settings: &ClusterSettings, kills: u32) -> Result<LeaderKills, StageError> {
-    on_stage(settings, Size::USUAL, false, async |stage| {
+pub(crate) async fn measure(settings: &ClusterSettings, kills: u32) -> Result<LeaderKills, TestbedError> {
+    with_testbed(settings, Size::USUAL, false, async |testbed| {
         let started = Instant::now();
         let until = started + WARM_UP + KILL_INTERVAL * kills;
-        let payer = stage.payer.clone();
+        let payer = testbed.payer.clone();
         let load = async {
             let calls = Pace::InFlight(IN_FLIGHT)
                 .pay(&payer, PaymentMode::Unanimo, until)
                 .await;
             calls.map_err(Problem::from)
         };
-        let (mut calls, outages) = tokio::try_join!(load, kill_leaders(stage, started, kills))?;
-        stage.count_for_audit(&calls);
+        let (mut calls, outages) = tokio::try_join!(load, kill_leaders(testbed, started, kills))?;
+        testbed.count_for_audit(&calls);
         calls.made.sort_by_key(|call| call.ended);
         // A kill's interval ends at the next kill.
         let ends = outages
@@ -96,20 +96,24 @@ pub(crate) async fn measure(settings: &ClusterSettings, kills: u32) -> Result<Le
     .await
 }
 
-async fn kill_leaders(stage: &mut Stage<'_>, started: Instant, kills: u32) -> Result<Vec<Outage>, Problem> {
+async fn kill_leaders(
+    testbed: &mut Testbed<'_>,
+    started: Instant,
+    kills: u32,
+) -> Result<Vec<Outage>, Problem> {
     let mut outages = Vec::new();
     for kill in 0..kills {
         sleep_until(started + WARM_UP + KILL_INTERVAL * kill).await;
-        let leader = stage.observer.wait_for_leader().await?.node;
+        let leader = testbed.observer.wait_for_leader().await?.node;
         let role = Role::Coordinator(leader as u16);
         let at = Instant::now();
-        stage.world.kill(role)?;
-        stage.observer.wait_for_leader().await?;
+        testbed.world.kill(role)?;
+        testbed.observer.wait_for_leader().await?;
         outages.push(Outage {
             at,
             over: Instant::now(),
         });
-        stage.world.restart(role)?;
+        testbed.world.restart(role)?;
     }
     Ok(outages)
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use crate::cluster::stage::{StageError, on_stage};
+use crate::cluster::testbed::{TestbedError, with_testbed};
 use crate::load::{Pace, PaymentMode};
 use crate::{ClusterSettings, Figures, Size};
 
@@ -31,7 +31,7 @@ pub struct Turns {
     /// Number of turns: figures are medians over them.
     pub count: usize,
     /// Time for each mode in each turn.
-    pub lasting: Duration,
+    pub duration: Duration,
 }
 
 /// The results of a point.
@@ -59,12 +59,12 @@ impl Point {
         &self,
         settings: &ClusterSettings,
         turns: Turns,
-    ) -> Result<PointResult, StageError> {
-        on_stage(settings, self.size, self.hot, async |stage| {
+    ) -> Result<PointResult, TestbedError> {
+        with_testbed(settings, self.size, self.hot, async |testbed| {
             let mut slices = BTreeMap::new();
             for _ in 0..turns.count {
                 for &mode in &self.modes {
-                    let slice = stage.slice(mode, self.pace, turns.lasting).await?;
+                    let slice = testbed.slice(mode, self.pace, turns.duration).await?;
                     slices.entry(mode).or_insert_with(Vec::new).push(slice);
                 }
             }

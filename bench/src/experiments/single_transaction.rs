@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 
-use crate::cluster::stage::{Problem, Stage, StageError, on_stage};
+use crate::cluster::testbed::{Problem, Testbed, TestbedError, with_testbed};
 use crate::figures::median;
 use crate::floor::{time_echo, time_fdatasync};
 use crate::{ClusterSettings, Floor, Pace, PaymentMode, Size, Turns};
@@ -21,13 +21,13 @@ pub struct SingleTransactionTurn {
 pub(crate) async fn measure(
     settings: &ClusterSettings,
     turns: Turns,
-) -> Result<Vec<SingleTransactionTurn>, StageError> {
-    on_stage(settings, Size::USUAL, false, async |stage| {
+) -> Result<Vec<SingleTransactionTurn>, TestbedError> {
+    with_testbed(settings, Size::USUAL, false, async |testbed| {
         let mut results = Vec::new();
         for _ in 0..turns.count {
-            let floor = measure_floor(stage).await?;
-            let slice = stage
-                .slice(PaymentMode::Unanimo, Pace::InFlight(1), turns.lasting)
+            let floor = measure_floor(testbed).await?;
+            let slice = testbed
+                .slice(PaymentMode::Unanimo, Pace::InFlight(1), turns.duration)
                 .await?;
             let transaction = slice.median_us();
             results.push(SingleTransactionTurn { floor, transaction });
@@ -38,10 +38,10 @@ pub(crate) async fn measure(
 }
 
 /// Measures the floor. The cluster has to be idle.
-async fn measure_floor(stage: &Stage<'_>) -> Result<Floor, Problem> {
-    let (_, process) = &stage.payer.banks[0];
+async fn measure_floor(testbed: &Testbed<'_>) -> Result<Floor, Problem> {
+    let (_, process) = &testbed.payer.banks[0];
     Ok(Floor {
-        fdatasync: time_fdatasync(stage.world.folder()).await?,
+        fdatasync: time_fdatasync(testbed.world.folder()).await?,
         echo: time_echo(process.clone()).await.map_err(Problem::Echo)?,
     })
 }

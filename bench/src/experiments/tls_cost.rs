@@ -3,7 +3,7 @@
 use serde::Serialize;
 
 use super::interleaving::measure_interleaved;
-use crate::cluster::stage::{StageError, on_stage};
+use crate::cluster::testbed::{TestbedError, with_testbed};
 use crate::figures::Slice;
 use crate::{ClusterSettings, Pace, Ratio, Size, Turns};
 
@@ -17,13 +17,13 @@ pub struct TlsCost {
 }
 
 /// Alternates between a TLS cluster and a plaintext cluster, with 1 and then 256 in flight.
-pub(crate) async fn measure(settings: &ClusterSettings, turns: Turns) -> Result<TlsCost, StageError> {
+pub(crate) async fn measure(settings: &ClusterSettings, turns: Turns) -> Result<TlsCost, TestbedError> {
     let [tls_settings, plain_settings] = [true, false].map(|tls| ClusterSettings {
         tls,
         ..settings.clone()
     });
-    on_stage(&tls_settings, Size::USUAL, false, async |with_tls| {
-        let compared = on_stage(&plain_settings, Size::USUAL, false, async |plain| {
+    with_testbed(&tls_settings, Size::USUAL, false, async |with_tls| {
+        let compared = with_testbed(&plain_settings, Size::USUAL, false, async |plain| {
             let alone = measure_interleaved(with_tls, plain, Pace::InFlight(1), turns).await?;
             let loaded = measure_interleaved(with_tls, plain, Pace::InFlight(256), turns).await?;
             Ok(TlsCost {

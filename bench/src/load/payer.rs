@@ -13,8 +13,8 @@ use tonic::{Request, Status};
 use unanimo_client::{CallError, Client, CommitError, SubmitError};
 use unanimo_core::{Decision, Operation, ParticipantId};
 
-use crate::vault::Change;
-use crate::wire::vault_client::VaultClient;
+use crate::bank::Change;
+use crate::wire::bank_client::BankClient;
 use crate::wire::{ChangePlainlyRequest, ChangeWithinRequest};
 
 /// Timeout of a payment: long enough for many elections.
@@ -106,7 +106,7 @@ impl Payer {
         let id = self.client.new_transaction().as_u128().to_be_bytes();
         let id = Bytes::copy_from_slice(&id);
         let calls = self.banks.iter().zip(self.changes()).map(|((_, bank), change)| {
-            let mut bank = VaultClient::new(bank.clone());
+            let mut bank = BankClient::new(bank.clone());
             let mut request = Request::new(ChangePlainlyRequest {
                 id: id.clone(),
                 account: change.account,
@@ -137,7 +137,7 @@ impl Payer {
     async fn pay_interactively(&self) -> Result<PaymentResult, PayError> {
         let transaction = self.client.begin(TIMEOUT).await?;
         let calls = self.banks.iter().zip(self.changes()).map(|((_, bank), change)| {
-            let mut bank = VaultClient::new(transaction.channel(bank.clone()));
+            let mut bank = BankClient::new(transaction.channel(bank.clone()));
             let request = ChangeWithinRequest {
                 account: change.account,
                 amount: change.amount,

@@ -95,13 +95,13 @@ impl Chart {
         add(text("title", 0.0, 14.0, self.title));
         add(self.legend());
         for &tick in &self.y.ticks {
-            let y = self.place_y(tick);
+            let y = self.pixel_y(tick);
             add(line("grid", (LEFT, y), (WIDTH - RIGHT, y)));
             add(text("tick end", LEFT - 6.0, y + 4.0, &number(tick)));
         }
         let bottom = HEIGHT - BOTTOM;
         for &tick in &self.x.ticks {
-            let x = self.place_x(tick);
+            let x = self.pixel_x(tick);
             add(line("grid", (x, bottom), (x, bottom + 4.0)));
             add(text("tick middle", x, bottom + 16.0, &number(tick)));
         }
@@ -109,7 +109,7 @@ impl Chart {
         add(text("tick end", WIDTH - RIGHT, HEIGHT - 6.0, self.x.name));
         add(text("tick", 0.0, TOP - 8.0, self.y.name));
         for &mark in &self.marks {
-            let x = self.place_x(mark);
+            let x = self.pixel_x(mark);
             add(line("mark", (x, TOP), (x, bottom)));
         }
         for (index, series) in self.series.iter().enumerate() {
@@ -119,11 +119,11 @@ impl Chart {
         svg
     }
 
-    fn place_x(&self, value: f64) -> f64 {
+    fn pixel_x(&self, value: f64) -> f64 {
         LEFT + self.x.relative_position(value) * (WIDTH - LEFT - RIGHT)
     }
 
-    fn place_y(&self, value: f64) -> f64 {
+    fn pixel_y(&self, value: f64) -> f64 {
         TOP + (1.0 - self.y.relative_position(value)) * (HEIGHT - TOP - BOTTOM)
     }
 
@@ -144,7 +144,7 @@ impl Chart {
         let coordinates = series
             .points
             .iter()
-            .map(|&(x, y)| (self.place_x(x), self.place_y(y)));
+            .map(|&(x, y)| (self.pixel_x(x), self.pixel_y(y)));
         let path: Vec<String> = coordinates
             .clone()
             .map(|(x, y)| format!("{x:.1},{y:.1}"))

@@ -66,7 +66,7 @@ pub enum AmountError {
         "has a separator that may mark thousands or decimals; write two decimal places, like 1234.00 or 1.23"
     )]
     Ambiguous,
-    /// Exponent notation with fewer digits than the cents need.
+    /// Exponent notation with fewer digits than the cents need, or with an exponent below -2.
     #[error("may be rounded; format the column as a number with two decimal places")]
     Rounded,
     /// The text is not a number in a known notation.

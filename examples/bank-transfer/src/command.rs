@@ -198,13 +198,13 @@ fn read_work(arguments: &RunArguments) -> Result<(Work, String, Option<u64>), in
                 io::stderr(),
                 "transfers are generated with --seed {seed} for {seconds} s"
             );
-            let lasting = Duration::from_secs(seconds as u64);
-            let work = Work::Generated { seed, lasting };
+            let duration = Duration::from_secs(seconds as u64);
+            let work = Work::Generated { seed, duration };
             Ok((work, format!("generated for {seconds} s"), Some(seed)))
         }
         (None, None, None) if arguments.tls_change.is_some() => {
-            let lasting = MAX_TLS_CHANGE_LOAD;
-            let work = Work::Generated { seed, lasting };
+            let duration = MAX_TLS_CHANGE_LOAD;
+            let work = Work::Generated { seed, duration };
             Ok((work, "generated until TLS was changed".to_owned(), Some(seed)))
         }
         (None, None, None) => {

@@ -207,7 +207,7 @@ async fn run_and_audit(
     progress.show_step("");
     let extent = match &options.work {
         Work::Listed(transfers) => Extent::Transfers(transfers.len()),
-        Work::Generated { lasting, .. } => Extent::Time(*lasting),
+        Work::Generated { duration, .. } => Extent::Time(*duration),
     };
     let load = submit_all(application.clone(), options.work, options.load, progress);
     let audits = async {

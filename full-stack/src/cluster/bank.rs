@@ -47,11 +47,11 @@ impl Changes {
 
 /// A bank's persistent data, which survives restarts of the process. A clone is another handle.
 #[derive(Clone)]
-pub(crate) struct Vault {
+pub(crate) struct AccountStore {
     pub(crate) table: MemoryTable,
 }
 
-impl Vault {
+impl AccountStore {
     /// Opens accounts with this balance.
     pub(crate) fn new(accounts: u64, balance: i64) -> Result<Self, TableError> {
         let table = MemoryTable::new();
@@ -136,7 +136,7 @@ impl Vault {
 #[derive(Clone)]
 pub(crate) struct Bank {
     name: Arc<str>,
-    vault: Vault,
+    store: AccountStore,
     notes: Notes,
     decided: DecisionObserver,
     shared: Arc<Mutex<BankState>>,
@@ -158,7 +158,7 @@ struct BankState {
 impl Bank {
     pub(crate) fn new(
         name: &str,
-        vault: Vault,
+        store: AccountStore,
         decided: DecisionObserver,
         mut rng: SeededRng,
         pause: Duration,
@@ -172,7 +172,7 @@ impl Bank {
         };
         Self {
             name: name.into(),
-            vault,
+            store,
             notes: decided.notes(),
             decided,
             shared: Arc::new(Mutex::new(shared)),
@@ -203,7 +203,7 @@ impl Bank {
     /// Whether the balances suffice for these changes in addition to all holds.
     fn covers(&self, shared: &BankState, changes: &Changes) -> Result<bool, ResourceError> {
         for (account, by) in &changes.0 {
-            let Some(balance) = self.vault.balance(*account).map_err(resource_error)? else {
+            let Some(balance) = self.store.balance(*account).map_err(resource_error)? else {
                 return Ok(false);
             };
             let held = shared.holds.values().filter_map(|held| held.0.get(account));
@@ -221,7 +221,7 @@ impl Bank {
     }
 
     fn apply(&self, transaction: TransactionId, changes: &Changes) -> Result<(), ResourceError> {
-        for (account, balance) in self.vault.apply(transaction, changes).map_err(resource_error)? {
+        for (account, balance) in self.store.apply(transaction, changes).map_err(resource_error)? {
             let what = format!(
                 "{} has {balance} in account {account} after {transaction}",
                 self.name
@@ -268,7 +268,7 @@ impl ResourceManager for Bank {
         self.decided.check_received(&self.name, transaction, true);
         self.simulate_work().await;
         let changes = Changes::decode(&redo).unwrap_or_default();
-        let is_applied = self.vault.is_applied(transaction).map_err(resource_error)?;
+        let is_applied = self.store.is_applied(transaction).map_err(resource_error)?;
         if is_applied {
             self.notes.count("commit_repeated_after_a_crash");
         }
@@ -283,7 +283,7 @@ impl ResourceManager for Bank {
         }
         // A crash here loses changes without a checkpoint.
         self.simulate_work().await;
-        self.vault.table.checkpoint().map_err(resource_error)?;
+        self.store.table.checkpoint().map_err(resource_error)?;
         let mut shared = self.lock();
         shared.holds.remove(&transaction);
         shared.unsynced.remove(&transaction);
@@ -291,7 +291,7 @@ impl ResourceManager for Bank {
     }
 
     async fn sync(&self) -> Result<(), ResourceError> {
-        self.vault.table.checkpoint().map_err(resource_error)?;
+        self.store.table.checkpoint().map_err(resource_error)?;
         self.lock().unsynced.clear();
         self.notes.count("commits_synced");
         // Simulates the duration of the sync. Commits in the meantime wait for the next one.
@@ -307,7 +307,7 @@ impl ResourceManager for Bank {
             self.decided.check_received(&self.name, transaction, false);
         }
         self.simulate_work().await;
-        if self.vault.is_applied(transaction).map_err(resource_error)? {
+        if self.store.is_applied(transaction).map_err(resource_error)? {
             let what = format!(
                 "{} was asked to abort {transaction}, which it has committed",
                 self.name
@@ -320,7 +320,7 @@ impl ResourceManager for Bank {
     }
 
     async fn restore(&self, transaction: TransactionId, redo: Bytes) -> Result<(), ResourceError> {
-        if self.vault.is_applied(transaction).map_err(resource_error)? {
+        if self.store.is_applied(transaction).map_err(resource_error)? {
             return Ok(());
         }
         let changes = Changes::decode(&redo).unwrap_or_default();
@@ -344,26 +344,26 @@ mod tests {
 
     #[test]
     fn every_application_is_recorded() {
-        let vault = Vault::new(2, 10).unwrap();
+        let store = AccountStore::new(2, 10).unwrap();
         let transaction = TransactionId::new(Timestamp::from_unix_ms(1), 1);
         let changes = Changes(BTreeMap::from([(0, -4), (1, 4)]));
-        assert_eq!(vault.apply(transaction, &changes).unwrap(), BTreeMap::new());
+        assert_eq!(store.apply(transaction, &changes).unwrap(), BTreeMap::new());
         assert_eq!(
-            vault.applied().unwrap()[&transaction],
+            store.applied().unwrap()[&transaction],
             std::slice::from_ref(&changes)
         );
-        vault.apply(transaction, &changes).unwrap();
+        store.apply(transaction, &changes).unwrap();
         assert_eq!(
-            vault.applied().unwrap()[&transaction],
+            store.applied().unwrap()[&transaction],
             [changes.clone(), changes.clone()]
         );
-        assert_eq!(vault.balances().unwrap(), BTreeMap::from([(0, 2), (1, 18)]));
+        assert_eq!(store.balances().unwrap(), BTreeMap::from([(0, 2), (1, 18)]));
         assert_eq!(
-            vault.apply(transaction, &changes).unwrap(),
+            store.apply(transaction, &changes).unwrap(),
             BTreeMap::from([(0, -2)])
         );
         let opening = Changes(BTreeMap::from([(0, 10), (1, 10)]));
-        assert_eq!(vault.applied().unwrap()[&Vault::opening()], [opening]);
+        assert_eq!(store.applied().unwrap()[&AccountStore::opening()], [opening]);
     }
 
     #[test]

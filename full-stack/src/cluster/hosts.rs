@@ -122,8 +122,8 @@ async fn run_participant(
     mut rng: SeededRng,
     decided: DecisionObserver,
 ) -> Result<(), AnyError> {
-    let Some(vault) = machine.vault.clone() else {
-        unreachable!("the machine of a participant has no vault");
+    let Some(store) = machine.store.clone() else {
+        unreachable!("the machine of a participant has no account store");
     };
     let coordinators = plan.coordinator_hosts();
     let mut options = ParticipantOptions::new(
@@ -149,7 +149,7 @@ async fn run_participant(
         random: rng.number() as u32,
         writing: DiskExecutor::SlowTasks(plan.disk_pause.1),
     };
-    let bank = Bank::new(&machine.name, vault, decided, rng, plan.service_pause);
+    let bank = Bank::new(&machine.name, store, decided, rng, plan.service_pause);
     let incoming = listen().await?;
     let participant = Participant::start_with(options, parts, bank.clone()).await?;
     machine.set_participant(participant.clone(), bank);

@@ -122,7 +122,7 @@ impl Initiator {
             _ => {}
         }
         // Some applications never retry.
-        if matches!(answer, Answer::Unknown(_)) && rng.chance(60) {
+        if matches!(answer, Answer::Unknown(_)) && rng.with_probability(60) {
             open.insert(transaction, branches);
         }
     }
@@ -150,7 +150,7 @@ impl Initiator {
             let account = rng.between(0, self.plan.accounts - 1);
             branches.insert(named(&host), Changes(BTreeMap::from([(account, part)])));
         }
-        if let Some(reader) = hosts.first().filter(|_| rng.chance(20)) {
+        if let Some(reader) = hosts.first().filter(|_| rng.with_probability(20)) {
             branches.insert(named(reader), Changes::default());
         }
         (transaction, branches)

@@ -40,7 +40,7 @@ impl Ledger {
     /// Records a submission.
     pub(crate) fn submit(
         &self,
-        who: &str,
+        host: &str,
         transaction: TransactionId,
         branches: &BTreeMap<ParticipantId, Changes>,
     ) -> Invocation {
@@ -60,7 +60,7 @@ impl Ledger {
             self.notes.count("submitted_again");
         }
         self.notes.trace(
-            who,
+            host,
             format!("{transaction} is submitted ({times}): {}", BranchList(branches)),
         );
         self.history.invoke(self.notes.now(), transaction, branches)
@@ -69,13 +69,13 @@ impl Ledger {
     /// Records the answer to a call.
     pub(crate) fn complete(
         &self,
-        who: &str,
+        host: &str,
         transaction: TransactionId,
         invoked: &Invocation,
         answer: Answer,
     ) {
         self.history.complete(self.notes.now(), invoked, &answer);
-        self.answer(who, transaction, answer);
+        self.answer(host, transaction, answer);
     }
 
     pub(crate) fn history(&self) -> &History {
@@ -83,9 +83,9 @@ impl Ledger {
     }
 
     /// Records an answer that an initiator received about a transaction.
-    pub(crate) fn answer(&self, who: &str, transaction: TransactionId, answer: Answer) {
+    pub(crate) fn answer(&self, host: &str, transaction: TransactionId, answer: Answer) {
         self.notes
-            .trace(who, format!("{transaction} is answered: {answer:?}"));
+            .trace(host, format!("{transaction} is answered: {answer:?}"));
         self.notes.count(match &answer {
             Answer::Committed => "told_committed",
             Answer::Aborted(_) => "told_aborted",
@@ -94,7 +94,7 @@ impl Ledger {
         });
         if answer.is_outcome() {
             self.decided
-                .check_received(who, transaction, answer == Answer::Committed);
+                .check_received(host, transaction, answer == Answer::Committed);
         }
         if let Some(asked) = self.lock().get_mut(&transaction) {
             asked.answers.push(answer);

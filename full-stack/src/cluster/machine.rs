@@ -9,7 +9,7 @@ use unanimo_journal::{SimulatedDisk, UnsyncedLoss};
 use unanimo_participant::Participant;
 use unanimo_table::MemoryTable;
 
-use super::bank::{Bank, Vault};
+use super::bank::{AccountStore, Bank};
 use crate::draw::SeededRng;
 use crate::environment::clock::HostClock;
 use crate::environment::disk::WatchedDisk;
@@ -28,7 +28,7 @@ pub(crate) struct Machine {
     /// The decision table, or the branch table.
     pub(crate) table: FailingTable,
     /// The data of a participant's service.
-    pub(crate) vault: Option<Vault>,
+    pub(crate) store: Option<AccountStore>,
     pub(crate) clock: HostClock,
     run: Arc<Mutex<MachineRun>>,
     /// Messages that its participant has refused as protocol violations, over all restarts.
@@ -48,7 +48,7 @@ struct MachineRun {
 }
 
 impl Machine {
-    pub(crate) fn new(seed: u64, name: &str, vault: Option<Vault>, notes: &Notes) -> Self {
+    pub(crate) fn new(seed: u64, name: &str, store: Option<AccountStore>, notes: &Notes) -> Self {
         let name: Arc<str> = name.into();
         let failure = |part| Failure::new(notes, &name, part);
         Self {
@@ -60,7 +60,7 @@ impl Machine {
                 failure: failure(Part::Table),
             },
             name,
-            vault,
+            store,
             clock: HostClock::default(),
             run: Arc::default(),
             refused: Arc::default(),
@@ -175,8 +175,8 @@ impl Machine {
     fn crash_tables(&self) {
         let mut rng = self.rng(self.lock().number, "tables");
         self.table.table.crash(rng.number());
-        if let Some(vault) = &self.vault {
-            vault.table.crash(rng.number());
+        if let Some(store) = &self.store {
+            store.table.crash(rng.number());
         }
     }
 

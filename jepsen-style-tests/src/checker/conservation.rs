@@ -56,12 +56,12 @@ impl Checker for Conservation {
                     continue;
                 }
                 let read: BTreeMap<Account<'_>, i64> = steps.iter().filter_map(number_read).collect();
-                let who = format!("{tx}");
-                check_floors(&who, &read, &floors, Some(attempt.line()), &mut findings);
+                let source = format!("{tx}");
+                check_floors(&source, &read, &floors, Some(attempt.line()), &mut findings);
                 if is_audit && accounts.iter().all(|account| read.contains_key(account)) {
                     committed_audits += 1;
                     compare(
-                        &who,
+                        &source,
                         total,
                         accounts.iter().map(|account| read[account]),
                         Some(attempt.line()),
@@ -105,7 +105,7 @@ fn check_final_state(
 }
 
 fn compare(
-    who: &str,
+    source: &str,
     total: i128,
     numbers: impl Iterator<Item = i64>,
     line: Option<u64>,
@@ -117,11 +117,11 @@ fn compare(
         std::cmp::Ordering::Less => "money_lost",
         std::cmp::Ordering::Greater => "money_created",
     };
-    findings.violate(kind, format!("{who}: {found} instead of {total}"), line);
+    findings.violate(kind, format!("{source}: {found} instead of {total}"), line);
 }
 
 fn check_floors(
-    who: &str,
+    source: &str,
     read: &BTreeMap<Account<'_>, i64>,
     floors: &BTreeMap<Account<'_>, i64>,
     line: Option<u64>,
@@ -132,7 +132,7 @@ fn check_floors(
             && number < floor
         {
             let what = format!(
-                "{who}: {}/{} has {number}, less than {floor}",
+                "{source}: {}/{} has {number}, less than {floor}",
                 account.0, account.1
             );
             findings.violate("below_floor", what, line);

@@ -256,26 +256,26 @@ mod tests {
 
     #[test]
     fn the_matching_is_maximal() {
-        let place_all = |candidates: &[&[usize]], slots| {
+        let assign_all = |candidates: &[&[usize]], slots| {
             let mut matching = Matching {
                 candidates: candidates.iter().map(|slots| slots.to_vec()).collect(),
                 taken_by: vec![None; slots],
             };
-            let placed = (0..candidates.len())
+            let assigned = (0..candidates.len())
                 .filter(|number| matching.assign(*number))
                 .count();
             let owners = matching.taken_by.iter().flatten();
-            assert_eq!(owners.clone().collect::<BTreeSet<_>>().len(), placed);
-            assert_eq!(owners.count(), placed);
+            assert_eq!(owners.clone().collect::<BTreeSet<_>>().len(), assigned);
+            assert_eq!(owners.count(), assigned);
             for (slot, owner) in matching.taken_by.iter().enumerate() {
                 assert!(owner.is_none_or(|owner| candidates[owner].contains(&slot)));
             }
-            placed
+            assigned
         };
-        assert_eq!(place_all(&[&[0, 1], &[0]], 2), 2);
-        assert_eq!(place_all(&[&[0], &[0]], 1), 1);
-        assert_eq!(place_all(&[&[0, 1], &[0, 2], &[0], &[1]], 3), 3);
-        assert_eq!(place_all(&[&[0, 1], &[1, 2], &[0], &[1]], 3), 3);
-        assert_eq!(place_all(&[&[]], 0), 0);
+        assert_eq!(assign_all(&[&[0, 1], &[0]], 2), 2);
+        assert_eq!(assign_all(&[&[0], &[0]], 1), 1);
+        assert_eq!(assign_all(&[&[0, 1], &[0, 2], &[0], &[1]], 3), 3);
+        assert_eq!(assign_all(&[&[0, 1], &[1, 2], &[0], &[1]], 3), 3);
+        assert_eq!(assign_all(&[&[]], 0), 0);
     }
 }

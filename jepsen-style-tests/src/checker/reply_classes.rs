@@ -9,9 +9,9 @@ pub(super) enum ReplyClass {
     Same,
     /// The participant prepared an aborted branch again, because a crash lost its tombstone. This is safe: an inquiry will end the branch.
     NewPromise,
-    /// The participant refused the message.
+    /// The participant or coordinator refused the message.
     Refused,
-    /// No reply, which proves nothing.
+    /// No reply, or `Undecided`. Neither proves anything.
     NoReply,
     /// A violation, of this kind.
     Violation(&'static str),
@@ -34,7 +34,7 @@ impl ReplyClass {
         }
     }
 
-    /// Counts the replies, or reports them as a violation.
+    /// Counts the replies, and reports a violation if they are one.
     pub(super) fn note(self, answers: &LateAnswers, findings: &mut Findings) {
         let what = match self {
             Self::Same => "late answers: the same".to_owned(),

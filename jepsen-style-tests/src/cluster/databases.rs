@@ -22,12 +22,14 @@ impl Cluster {
         member: Member,
         act: impl FnOnce(&mut Database) -> Result<T, DatabaseError> + Send,
     ) -> Result<T, ClusterError> {
-        let Self { place, databases, .. } = self;
+        let Self {
+            topology, databases, ..
+        } = self;
         let Some(database) = databases.get_mut(&member) else {
             let source = io::Error::other("the participant has no database");
             return Err(unusable(member, source));
         };
-        let acted = tokio::task::block_in_place(|| place.at(member, || Ok(act(database))));
+        let acted = tokio::task::block_in_place(|| topology.at(member, || Ok(act(database))));
         let acted = acted.map_err(|source| unusable(member, source))?;
         acted.map_err(|source| ClusterError::Database { member, source })
     }

@@ -9,10 +9,10 @@ mod error;
 mod health;
 mod layout;
 mod nodes;
-mod place;
 mod processes;
 mod queries;
 mod second_process;
+mod topology;
 
 pub use crate::member::Member;
 pub use config::Settings;
@@ -21,5 +21,5 @@ pub use database::{Database, ForeignConnections, Product, Row};
 pub use disk::{Disk, sweep as sweep_disks, unavailable as disks_unavailable};
 pub use error::{ClusterError, DatabaseError};
 pub use layout::{Addresses, CLUSTER, Layout};
-pub use place::Place;
 pub use processes::Cluster;
+pub use topology::Topology;

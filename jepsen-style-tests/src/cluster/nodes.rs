@@ -28,10 +28,13 @@ impl Cluster {
     pub async fn add_node(&mut self) -> Result<u64, ClusterError> {
         let node = self.layout.replaced + self.layout.coordinators + 1;
         let member = Member::Coordinator(node);
-        let address = self.place.add(member).map_err(|source| ClusterError::Unusable {
-            what: format!("an address for {member}"),
-            source,
-        })?;
+        let address = self
+            .topology
+            .add(member)
+            .map_err(|source| ClusterError::Unusable {
+                what: format!("an address for {member}"),
+                source,
+            })?;
         self.add_disk(member)?;
         if let Some(certificates) = &self.certificates {
             certificates.add_node(node).map_err(ConnectionsError::from)?;

@@ -18,7 +18,7 @@ use super::disk;
 use super::layout::SecondProcess;
 use super::{
     Addresses, CLUSTER, Caller, ClusterError, Connections, ConnectionsError, Database, Disk, Layout, Member,
-    Place,
+    Topology,
 };
 use crate::network::Network;
 use crate::random::Seed;
@@ -45,47 +45,54 @@ pub struct Cluster {
     connections: Connections,
     pub(super) databases: BTreeMap<Member, Database>,
     disks: BTreeMap<Member, Disk>,
-    pub(super) place: Place,
+    pub(super) topology: Topology,
 }
 
 impl Cluster {
     /// Starts all processes on the loopback interface, with their data in this folder. `executable` is this program.
     pub fn start(executable: &Path, folder: &Path, layout: Layout) -> Result<Self, ClusterError> {
-        let (place, addresses) =
-            Place::loopback(layout, Seed(0)).map_err(|source| ClusterError::Unusable {
+        let (topology, addresses) =
+            Topology::loopback(layout, Seed(0)).map_err(|source| ClusterError::Unusable {
                 what: "the loopback interface".to_owned(),
                 source,
             })?;
-        Self::start_at(place, addresses, executable, folder, layout)
+        Self::start_at(topology, addresses, executable, folder, layout)
     }
 
     /// Starts all processes on this network. With network namespaces, each also has its own disk if the machine supports it,
-    /// and is only reachable from [`Place::clients_runtime`].
+    /// and is only reachable from [`Topology::clients_runtime`].
     pub fn start_at(
-        place: Place,
+        topology: Topology,
         addresses: Addresses,
         executable: &Path,
         folder: &Path,
         layout: Layout,
     ) -> Result<Self, ClusterError> {
-        Self::start_with(place, addresses, executable, folder, layout, Settings::default())
+        Self::start_with(
+            topology,
+            addresses,
+            executable,
+            folder,
+            layout,
+            Settings::default(),
+        )
     }
 
     /// As [`start_at`](Self::start_at), with these settings.
     pub fn start_with(
-        place: Place,
+        topology: Topology,
         addresses: Addresses,
         executable: &Path,
         folder: &Path,
         layout: Layout,
         settings: Settings,
     ) -> Result<Self, ClusterError> {
-        let has_disks = place.network().has_namespaces() && disk::unavailable().is_none();
+        let has_disks = topology.network().has_namespaces() && disk::unavailable().is_none();
         let disks = match has_disks {
             true => make_disks(folder, layout)?,
             false => BTreeMap::new(),
         };
-        let databases = start_databases(&settings.databases, &place, folder, has_disks)?;
+        let databases = start_databases(&settings.databases, &topology, folder, has_disks)?;
         let (certificates, connections) = match settings.plain_text {
             true => (None, Connections::plain()),
             false => {
@@ -110,7 +117,7 @@ impl Cluster {
             connections,
             databases,
             disks,
-            place,
+            topology,
         };
         for member in layout.members() {
             cluster.start_new(member, false)?;
@@ -136,7 +143,10 @@ impl Cluster {
 
     /// Sets the command of a process's next start, with the current addresses.
     pub(super) fn set_program(&mut self, member: Member, join: bool) -> Result<(), ClusterError> {
-        let (listen, data) = (self.place.listens(self.addresses.of(member)), self.data(member));
+        let (listen, data) = (
+            self.topology.listens(self.addresses.of(member)),
+            self.data(member),
+        );
         let arguments = match member {
             Member::Coordinator(node) => {
                 let certificate = self.certificates.as_ref().map(|made| made.settings(node));
@@ -197,7 +207,7 @@ impl Cluster {
         let addresses = self.addresses.coordinators();
         addresses
             .iter()
-            .map(|address| self.place.listens(address))
+            .map(|address| self.topology.listens(address))
             .collect()
     }
 
@@ -263,7 +273,7 @@ impl Cluster {
 
     /// The network that connects the processes of the run.
     pub fn network(&self) -> &Network {
-        self.place.network()
+        self.topology.network()
     }
 
     /// The log file of a process.
@@ -371,8 +381,10 @@ impl Cluster {
 
     /// Starts a process with options that apply to this start only.
     pub fn start_with_options(&mut self, member: Member, options: &StartOptions) -> Result<(), ClusterError> {
-        let Self { place, processes, .. } = self;
-        let started = place.at(member, || Ok(processes.start_with(member, options)));
+        let Self {
+            topology, processes, ..
+        } = self;
+        let started = topology.at(member, || Ok(processes.start_with(member, options)));
         Ok(started.map_err(|source| ClusterError::Unusable {
             what: format!("the network of {member}"),
             source,

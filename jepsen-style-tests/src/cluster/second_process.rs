@@ -46,11 +46,11 @@ impl Cluster {
         self.second_processes.set_program(second, program);
         self.second_processes.kill(second)?;
         let Self {
-            place,
+            topology,
             second_processes,
             ..
         } = self;
-        let started = place.at(member, || Ok(second_processes.start(second)));
+        let started = topology.at(member, || Ok(second_processes.start(second)));
         Ok(started.map_err(|source| ClusterError::Unusable {
             what: format!("the network of {member}"),
             source,

@@ -13,7 +13,7 @@ use super::load::KEYS;
 use super::network::BrokerProxy;
 use super::servers::{Server, SharedServer, connect, start_postgres};
 use super::setup::{Role, SHOP, STOCK, Service, Setup};
-use crate::cluster::{Cluster, ClusterError, Layout, Place, Settings};
+use crate::cluster::{Cluster, ClusterError, Layout, Settings, Topology};
 use crate::random::Seed;
 
 /// Timeout for all processes to start serving.
@@ -78,12 +78,12 @@ impl World {
         let broker = spawn_blocking(move || broker.sync_definitions().map(|()| broker)).await??;
         let network = BrokerProxy::to(&broker).await;
 
-        let (place, addresses) = Place::loopback(LAYOUT, Seed(arguments.seed))?;
+        let (topology, addresses) = Topology::loopback(LAYOUT, Seed(arguments.seed))?;
         let settings = Settings {
             retention: Some(RETENTION),
             ..Settings::default()
         };
-        let cluster = Cluster::start_with(place, addresses, &executable, folder, LAYOUT, settings)?;
+        let cluster = Cluster::start_with(topology, addresses, &executable, folder, LAYOUT, settings)?;
         let certificates = cluster.certificates().ok_or("the cluster has no certificates")?;
         certificates.add_client(CLIENT)?;
         let service = |name: &str| -> Result<Service, BoxError> {
@@ -107,7 +107,7 @@ impl World {
             coordinators: cluster.listen_addresses(),
             client_certificate: certificates.of(CLIENT),
             addresses: addresses
-                .map(|(role, place)| (role, ports.address(place)))
+                .map(|(role, index)| (role, ports.address(index)))
                 .collect::<BTreeMap<_, _>>(),
             with_inbox: !arguments.without_inbox,
             folder: folder.to_owned(),

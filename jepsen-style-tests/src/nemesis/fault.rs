@@ -32,7 +32,7 @@ pub struct InjectedFault {
     /// Whether a node, participant or database server was restarted or added during the fault. Absent in results of earlier versions.
     #[serde(default)]
     pub has_restarts: Option<bool>,
-    /// When the cluster was healthy again, as far as this fault is concerned: restarted processes have caught up.
+    /// When the cluster had recovered from this fault: restarted processes have caught up.
     pub ended_ns: u64,
     /// Its description: "kill -9 of c2, the leader".
     pub what: String,

@@ -222,7 +222,7 @@ impl<'a> Plot<'a> {
     }
 
     /// The position of each legend entry: horizontal offset and row.
-    fn legend_places(&self) -> Vec<(f64, usize)> {
+    fn legend_positions(&self) -> Vec<(f64, usize)> {
         let (mut x, mut row) = (0.0, 0);
         let width = |text: &str| 14.0 + text.chars().count() as f64 * LETTER + 12.0;
         let mut coordinates = Vec::new();
@@ -237,11 +237,11 @@ impl<'a> Plot<'a> {
     }
 
     fn legend_rows(&self) -> usize {
-        self.legend_places().last().map_or(0, |(_, row)| row + 1)
+        self.legend_positions().last().map_or(0, |(_, row)| row + 1)
     }
 
     fn write_legend(&self, svg: &mut Markup) {
-        for ((class, text), (x, row)) in self.legend.iter().zip(self.legend_places()) {
+        for ((class, text), (x, row)) in self.legend.iter().zip(self.legend_positions()) {
             let y = 24.0 + row as f64 * ROW + 8.0;
             let sign: [Attribute<'_>; 4] = [
                 ("class", &format!("sign {class}")),

@@ -8,8 +8,8 @@ use rand::Rng as _;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom as _;
 
-use super::chance::{PercentChoice, skewed_index};
 use super::money::{read, transact};
+use super::sampling::{PercentChoice, skewed_index};
 use super::{Request, Work, Workload};
 use crate::cluster::Layout;
 use crate::history::{Action, Call, Step, Style};

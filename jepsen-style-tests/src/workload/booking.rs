@@ -5,14 +5,14 @@ use std::time::Duration;
 use rand::Rng as _;
 use rand::rngs::StdRng;
 
-use super::chance::{PercentChoice, skewed_index};
 use super::money::{self, add, transact};
+use super::sampling::{PercentChoice, skewed_index};
 use super::{ClientCrash, ClientRequest, Request, Work, Workload};
 use crate::cluster::Layout;
 use crate::history::{Answer, Call, Step, Style};
 
 /// Number of flights, of hotels and of cards.
-const PLACES: u64 = 8;
+const ITEMS_PER_KIND: u64 = 8;
 /// Seats on each flight and rooms in each hotel.
 const FREE: i64 = 20;
 /// Opening balance of each card, except the last card, which is empty so that its payments are always refused.
@@ -72,8 +72,8 @@ impl Workload for Booking {
     fn opening(&self, layout: Layout) -> Vec<Step> {
         let parts = Parts::of(layout);
         let mut steps = Vec::new();
-        for index in 0..PLACES {
-            let credit = if index == PLACES - 1 { 0 } else { CREDIT };
+        for index in 0..ITEMS_PER_KIND {
+            let credit = if index == ITEMS_PER_KIND - 1 { 0 } else { CREDIT };
             steps.push(add(&parts.seats, &format!("flight-{index}"), FREE));
             steps.push(add(&parts.seats, &format!("flight-{index}-taken"), 0));
             steps.push(add(&parts.rooms, &format!("hotel-{index}"), FREE));
@@ -148,9 +148,9 @@ impl Traveller {
     /// Books a random journey. At each participant it first reads what is available.
     fn book(&mut self) -> Call {
         let journey = Journey {
-            flight: skewed_index(&mut self.random, PLACES),
-            hotel: self.random.random_range(0..PLACES),
-            card: self.random.random_range(0..PLACES),
+            flight: skewed_index(&mut self.random, ITEMS_PER_KIND),
+            hotel: self.random.random_range(0..ITEMS_PER_KIND),
+            card: self.random.random_range(0..ITEMS_PER_KIND),
             price: self.random.random_range(1..=MAX_PRICE),
         };
         self.pending = PendingOperation::Purchase(journey);

@@ -3,13 +3,13 @@
 mod append;
 mod bank;
 mod booking;
-mod chance;
 mod executor;
 mod interactive;
 mod keys;
 mod money;
 mod register;
 mod request;
+mod sampling;
 #[cfg(test)]
 mod tests;
 

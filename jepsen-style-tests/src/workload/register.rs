@@ -10,8 +10,8 @@ use rand::seq::SliceRandom as _;
 use unanimo_core::{Timestamp, TransactionId};
 use unanimo_proto::transport::{Clock as _, SystemClock};
 
-use super::chance::PercentChoice;
 use super::money::{self, ACCOUNTS};
+use super::sampling::PercentChoice;
 use super::{ClientRequest, Request, Work, Workload};
 use crate::cluster::Layout;
 use crate::history::{Answer, Call, Step, Style, Tx};

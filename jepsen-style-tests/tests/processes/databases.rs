@@ -68,7 +68,7 @@ async fn run_once(folder: &Path, is_selected: fn(&str) -> bool, without_folders:
     let plan = Plan {
         // A seed with short pauses.
         seed: Seed(9),
-        lasting: Duration::from_secs(1),
+        duration: Duration::from_secs(1),
         clients: 2,
         layout: Layout {
             coordinators: 1,

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use jepsen_style_tests::checker::{self, Case, Verdict};
-use jepsen_style_tests::cluster::{Cluster, ClusterError, Place};
+use jepsen_style_tests::cluster::{Cluster, ClusterError, Topology};
 use jepsen_style_tests::evidence::Evidence;
 use jepsen_style_tests::history::{Action, Call, History, Recorder, Step, Style};
 use jepsen_style_tests::nemesis::{self, Fault, InjectedFault};
@@ -105,10 +105,10 @@ fn write(cluster: &Cluster, folder: &Path) -> JoinHandle<()> {
 fn inject_all(names: &'static [&'static str], checkers: &[&str], seed: u64) {
     let _serial = SERIAL.blocking_lock();
     let folder = tempfile::tempdir().unwrap();
-    let (place, addresses) = Place::best(LAYOUT, Seed(seed)).unwrap();
-    let runtime = place.clients_runtime().unwrap();
+    let (topology, addresses) = Topology::best(LAYOUT, Seed(seed)).unwrap();
+    let runtime = topology.clients_runtime().unwrap();
     let executable = Path::new(env!("CARGO_BIN_EXE_jepsen-style-tests"));
-    let cluster = Cluster::start_at(place, addresses, executable, folder.path(), LAYOUT).unwrap();
+    let cluster = Cluster::start_at(topology, addresses, executable, folder.path(), LAYOUT).unwrap();
     let path = folder.path().to_owned();
     let injecting = runtime.spawn(async move { inject(cluster, &path, names, seed).await });
     let injected = runtime.block_on(injecting).unwrap();

@@ -175,8 +175,8 @@ fn audit_promises(evidence: &Evidence, violations: &mut Vec<Violation>) -> u64 {
             transaction,
             received,
         } = submitted;
-        let concerned = operations(transfer.from, transfer.to, transfer.amount);
-        let banks: Vec<BankName> = concerned.into_iter().map(|(bank, _)| bank).collect();
+        let branches = operations(transfer.from, transfer.to, transfer.amount);
+        let banks: Vec<BankName> = branches.into_iter().map(|(bank, _)| bank).collect();
         (*transaction, received, banks)
     });
     let audits = evidence

@@ -125,7 +125,7 @@ pub enum Violation {
     },
     /// Every member had prepared durably, and the decision was Abort.
     #[error(
-        "aborted fully prepared: {transaction}: every bank concerned has the promise in its journal, the outcome is {outcome}"
+        "aborted fully prepared: {transaction}: every participating bank has the promise in its journal, the outcome is {outcome}"
     )]
     AbortedFullyPrepared {
         /// The transfer or audit.

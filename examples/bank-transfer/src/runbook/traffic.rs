@@ -39,7 +39,7 @@ impl Traffic {
         load.spawn(async move {
             let work = Work::Generated {
                 seed,
-                lasting: MAX_DURATION,
+                duration: MAX_DURATION,
             };
             let options = LoadOptions {
                 in_flight: IN_FLIGHT,

@@ -27,7 +27,7 @@ pub enum Work {
         /// Determines the random choice of transfers.
         seed: u64,
         /// How long new transfers are started.
-        lasting: Duration,
+        duration: Duration,
     },
 }
 
@@ -149,9 +149,9 @@ impl RemainingWork {
     fn new(work: Work, started: Instant) -> Self {
         match work {
             Work::Listed(transfers) => Self::Listed(transfers.into_iter()),
-            Work::Generated { seed, lasting } => Self::Generated {
+            Work::Generated { seed, duration } => Self::Generated {
                 generator: Generator::new(seed),
-                until: started + lasting,
+                until: started + duration,
             },
         }
     }

@@ -19,8 +19,8 @@ fn aborted_although_every_bank_had_prepared() {
     assert_found(
         &texts,
         &[
-            "aborted fully prepared: 00000000-03ec-7000-8000-000000000000: every bank concerned has the promise",
-            "aborted fully prepared: 00000000-041b-7000-8000-000000000000: every bank concerned has the promise",
+            "aborted fully prepared: 00000000-03ec-7000-8000-000000000000: every participating bank has the promise",
+            "aborted fully prepared: 00000000-041b-7000-8000-000000000000: every participating bank has the promise",
         ],
     );
     // A transfer within one bank has that bank as its only member.

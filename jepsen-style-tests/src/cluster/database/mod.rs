@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 use local_processes::{MariaDbServer, PostgresServer};
 
-use super::{ClusterError, DatabaseError, Disk, Member, Place};
+use super::{ClusterError, DatabaseError, Disk, Member, Topology};
 use crate::store::database::{IN_FLIGHT, MARIADB, OWNER, POSTGRES};
 
 pub use administrator::Row;
@@ -193,7 +193,7 @@ impl Drop for Database {
 /// Starts one server for each of `products`, for p1, p2 and so on, each in the network of its participant.
 pub(super) fn start_databases(
     products: &[Product],
-    place: &Place,
+    topology: &Topology,
     folder: &Path,
     has_disks: bool,
 ) -> Result<BTreeMap<Member, Database>, ClusterError> {
@@ -203,7 +203,7 @@ pub(super) fn start_databases(
         let name = format!("{member}-database");
         let disk = has_disks.then(|| Disk::create(folder, &name)).transpose();
         let disk = disk.map_err(|source| unusable(member, source))?;
-        let started = place.at(member, || Ok(Database::start(*product, folder, &name, disk)));
+        let started = topology.at(member, || Ok(Database::start(*product, folder, &name, disk)));
         let started = started.map_err(|source| unusable(member, source))?;
         let database = started.map_err(|source| ClusterError::Database { member, source })?;
         databases.insert(member, database);

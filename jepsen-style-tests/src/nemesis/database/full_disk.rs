@@ -1,6 +1,7 @@
 //! Fills the disk of a database server until one of its writes fails. The server refuses changes, or exits.
 
-use std::fs;
+use std::fs::{self, File};
+use std::io::{Read as _, Seek as _, SeekFrom};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -20,7 +21,7 @@ const LOG_RESERVE: u64 = 4 << 20;
 const FAILED_WRITE_TIMEOUT: Duration = Duration::from_secs(20);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How PostgreSQL and MariaDB log `ENOSPC`.
-const NO_SPACE: [&str; 3] = ["No space left on device", "failed with error 28", " is full"];
+const NO_SPACE: [&str; 2] = ["No space left on device", "failed with error 28"];
 
 #[derive(Default)]
 pub(super) struct DatabaseDiskFull {
@@ -32,16 +33,21 @@ struct FullDisk {
     filler: PathBuf,
     log: PathBuf,
     /// The length of the log before the fault.
-    log_start: usize,
+    log_start: u64,
 }
 
 impl FullDisk {
     /// Waits for the first line of the server's log that reports a lack of space.
     async fn wait_for_failed_write(&self) -> Result<Option<String>, NemesisError> {
         let deadline = Instant::now() + FAILED_WRITE_TIMEOUT;
+        let mut log = File::open(&self.log).map_err(failed(self.log.display()))?;
+        log.seek(SeekFrom::Start(self.log_start))
+            .map_err(failed(self.log.display()))?;
+        let mut appended = Vec::new();
         loop {
-            let log = fs::read(&self.log).map_err(failed(self.log.display()))?;
-            let since = String::from_utf8_lossy(log.get(self.log_start..).unwrap_or_default());
+            log.read_to_end(&mut appended)
+                .map_err(failed(self.log.display()))?;
+            let since = String::from_utf8_lossy(&appended);
             let line = since
                 .lines()
                 .find(|line| NO_SPACE.iter().any(|text| line.contains(text)));
@@ -84,7 +90,7 @@ impl Fault for DatabaseDiskFull {
             };
             let (filler, log) = (disk.folder().join("filler"), database.server_log());
             Disk::reserve_appends(&log, LOG_RESERVE).map_err(failed(log.display()))?;
-            let log_start = fs::metadata(&log).map_err(failed(log.display()))?.len() as usize;
+            let log_start = fs::metadata(&log).map_err(failed(log.display()))?.len();
             fill(&filler).await?;
             self.filled = Some(FullDisk {
                 member,

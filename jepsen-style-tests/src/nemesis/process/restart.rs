@@ -1,4 +1,5 @@
-//! Restarts every process in sequence with SIGTERM. Each has to exit with 0, and the cluster has to be healthy before the next restart.
+//! Restarts every coordinator and each participant's first process in sequence with SIGTERM. Each has to exit with 0, and the cluster has
+//! to be healthy before the next restart.
 
 use std::time::Duration;
 
@@ -53,7 +54,7 @@ impl Fault for RollingRestart {
                         .push(format!("{member} was process {before} and is process {again}"));
                 }
             }
-            Ok("SIGTERM of every process in sequence; each exited with 0".to_owned())
+            Ok("SIGTERM of every coordinator and participant in sequence; each exited with 0".to_owned())
         }
         .boxed()
     }

@@ -15,16 +15,16 @@ use unanimo_participant::{
 use unanimo_proto::transport::{Keepalive, SystemClock, TcpConnector};
 use unanimo_table::{Checkpointer, PackedTable, SledOptions, SledTable, Table, TableError, WriteBackTable};
 
-use super::{MariaDbVault, PostgresVault, Vault};
+use super::{Bank, MariaDbBank, PostgresBank};
 use crate::databases::{DatabaseUrl, IN_FLIGHT, PoolSizes};
 use crate::system::probe::Probe;
 use crate::system::syncs::Syncs;
+use crate::wire::bank_server::{self, BankServer};
 use crate::wire::probe_server::ProbeServer;
-use crate::wire::vault_server::{self, VaultServer};
 
 /// Configuration of a bank.
 #[derive(Clone, Debug)]
-pub struct VaultConfig {
+pub struct BankConfig {
     /// Its name as a participant.
     pub name: ParticipantId,
     /// The cluster it belongs to.
@@ -89,7 +89,7 @@ pub enum ServingError {
 }
 
 /// Runs a bank until it fails.
-pub async fn serve(config: VaultConfig) -> Result<(), ServingError> {
+pub async fn serve(config: BankConfig) -> Result<(), ServingError> {
     let listener = TcpListener::bind(&config.listen)
         .await
         .map_err(|source| ServingError::Listen {
@@ -97,7 +97,7 @@ pub async fn serve(config: VaultConfig) -> Result<(), ServingError> {
             source,
         })?;
     let syncs = Syncs::default();
-    let VaultConfig {
+    let BankConfig {
         cluster,
         name,
         listen,
@@ -108,26 +108,26 @@ pub async fn serve(config: VaultConfig) -> Result<(), ServingError> {
     if let Some(DatabaseUrl::Postgres(url)) = &config.database {
         let mut options = ParticipantOptions::without_folder(cluster, name, listen, coordinators);
         options.in_flight = IN_FLIGHT;
-        let vault = PostgresVault::connect(url, &options, config.pools).await?;
-        let participant = Participant::start(config.start_options(options)?, vault.postgres.clone()).await?;
-        return serve_with(listener, participant, vault, syncs).await;
+        let bank = PostgresBank::connect(url, &options, config.pools).await?;
+        let participant = Participant::start(config.start_options(options)?, bank.postgres.clone()).await?;
+        return serve_with(listener, participant, bank, syncs).await;
     }
     let folder = config.participant_folder();
     let options = ParticipantOptions::new(cluster, name, listen, coordinators, folder);
     let parts = participant_parts(&config, &syncs)?;
     if let Some(DatabaseUrl::MariaDb(url)) = &config.database {
-        let vault = MariaDbVault::connect(url, &options, config.pools).await?;
+        let bank = MariaDbBank::connect(url, &options, config.pools).await?;
         let options = config.start_options(options)?;
-        let participant = Participant::start_with(options, parts, vault.accounts.clone()).await?;
-        return serve_with(listener, participant, vault, syncs).await;
+        let participant = Participant::start_with(options, parts, bank.accounts.clone()).await?;
+        return serve_with(listener, participant, bank, syncs).await;
     }
-    let vault = open_vault(&config, &syncs)?;
-    let participant = Participant::start_with(config.start_options(options)?, parts, vault.clone()).await?;
-    serve_with(listener, participant, vault, syncs).await
+    let bank = open_bank(&config, &syncs)?;
+    let participant = Participant::start_with(config.start_options(options)?, parts, bank.clone()).await?;
+    serve_with(listener, participant, bank, syncs).await
 }
 
 /// The parts that `Participant::start` opens, with their forced writes counted.
-fn participant_parts(config: &VaultConfig, syncs: &Syncs) -> Result<Parts, ServingError> {
+fn participant_parts(config: &BankConfig, syncs: &Syncs) -> Result<Parts, ServingError> {
     let folder = config.participant_folder();
     let branches = open_table(syncs, folder.join("branches"), "packed branch")?;
     let (branches, writer) = WriteBackTable::new(Arc::new(PackedTable::new(branches)));
@@ -144,7 +144,7 @@ fn participant_parts(config: &VaultConfig, syncs: &Syncs) -> Result<Parts, Servi
     })
 }
 
-fn open_vault(config: &VaultConfig, syncs: &Syncs) -> Result<Vault, ServingError> {
+fn open_bank(config: &BankConfig, syncs: &Syncs) -> Result<Bank, ServingError> {
     let sled = open_table(syncs, config.data.join("accounts"), "packed accounts")?;
     // The background writer is not started, because each of its small batches would rewrite whole blocks for a few accounts. A checkpoint
     // writes the blocks more efficiently, since most accounts have changed by then.
@@ -154,23 +154,23 @@ fn open_vault(config: &VaultConfig, syncs: &Syncs) -> Result<Vault, ServingError
     // The thread ends with the last handle on the checkpointer.
     drop(writer.spawn().map_err(|source| config.data_error(source))?);
     let changes = RealDisk::open(config.data.join("changes")).map_err(|source| config.data_error(source))?;
-    let (vault, writer) = Vault::open(syncs.count_disk(Arc::new(changes)), accounts, checkpointer)?;
+    let (bank, writer) = Bank::open(syncs.count_disk(Arc::new(changes)), accounts, checkpointer)?;
     drop(writer.spawn().map_err(|source| config.data_error(source))?);
-    drop(tokio::spawn(vault.journal.clone().run_callbacks()));
-    Ok(vault)
+    drop(tokio::spawn(bank.journal.clone().run_callbacks()));
+    Ok(bank)
 }
 
 async fn serve_with(
     listener: TcpListener,
     participant: Participant,
-    vault: impl vault_server::Vault,
+    bank: impl bank_server::Bank,
     syncs: Syncs,
 ) -> Result<(), ServingError> {
     let incoming = participant.incoming(listener);
     let server = Keepalive::default()
         .server()
         .add_service(participant.service())
-        .add_service(JoinLayer::new(&participant).layer(VaultServer::new(vault)))
+        .add_service(JoinLayer::new(&participant).layer(BankServer::new(bank)))
         .add_service(ProbeServer::new(Probe::new(syncs)))
         .serve_with_incoming(incoming);
     // The process ends when either completes, so dropping the other loses nothing.
@@ -180,7 +180,7 @@ async fn serve_with(
     }
 }
 
-impl VaultConfig {
+impl BankConfig {
     fn participant_folder(&self) -> PathBuf {
         self.data.join("participant")
     }

@@ -5,11 +5,11 @@ use unanimo_core::TransactionId;
 use unanimo_participant::Enlistment;
 
 use super::accounts::Refusal;
-use super::{Change, Vault, VaultError};
-use crate::wire::{self, vault_server};
+use super::{Bank, BankError, Change};
+use crate::wire::{self, bank_server};
 
-impl From<VaultError> for Status {
-    fn from(error: VaultError) -> Self {
+impl From<BankError> for Status {
+    fn from(error: BankError) -> Self {
         Self::internal(error.to_string())
     }
 }
@@ -21,7 +21,7 @@ impl From<Refusal> for Status {
 }
 
 #[tonic::async_trait]
-impl vault_server::Vault for Vault {
+impl bank_server::Bank for Bank {
     async fn open_accounts(
         &self,
         request: Request<wire::OpenAccountsRequest>,
@@ -63,9 +63,9 @@ impl vault_server::Vault for Vault {
         &self,
         _: Request<wire::GetTotalsRequest>,
     ) -> Result<Response<wire::GetTotalsReply>, Status> {
-        let vault = self.clone();
+        let bank = self.clone();
         // Runs on a blocking thread, because reading millions of changes would stall a worker for longer than the keepalive timeout.
-        let summing = tokio::task::spawn_blocking(move || vault.totals());
+        let summing = tokio::task::spawn_blocking(move || bank.totals());
         let totals = summing
             .await
             .map_err(|ended| Status::internal(ended.to_string()))??;

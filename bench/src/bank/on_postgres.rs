@@ -12,7 +12,7 @@ use unanimo_postgres::{BoxError, ConnectError, Postgres, PostgresOptions, Sql, V
 use super::Change;
 use super::plain_sql::{Commit, PlainConnection, PlainConnections, REFUSED, failed};
 use crate::databases::PoolSizes;
-use crate::wire::{self, vault_server};
+use crate::wire::{self, bank_server};
 
 const SCHEMA: &str = "
     create table accounts (account int primary key, balance bigint not null check (balance >= 0));
@@ -22,12 +22,12 @@ const INSERT: &str = "insert into changes values ($1::text::uuid, $2, $3)";
 
 /// A bank whose accounts are in PostgreSQL. Clones share their state.
 #[derive(Clone)]
-pub(crate) struct PostgresVault {
+pub(crate) struct PostgresBank {
     pub(crate) postgres: Postgres,
     plain: Arc<PlainConnections<PlainPostgres>>,
 }
 
-impl PostgresVault {
+impl PostgresBank {
     /// Connects the resource manager of this participant.
     pub(crate) async fn connect(
         url: &str,
@@ -129,7 +129,7 @@ async fn client(url: &str) -> Result<Client, Error> {
 }
 
 #[tonic::async_trait]
-impl vault_server::Vault for PostgresVault {
+impl bank_server::Bank for PostgresBank {
     async fn open_accounts(
         &self,
         request: Request<wire::OpenAccountsRequest>,

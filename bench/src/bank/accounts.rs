@@ -7,7 +7,7 @@ use thiserror::Error;
 use unanimo_core::TransactionId;
 
 use super::books::Books;
-use super::{Change, VaultError};
+use super::{BankError, Change};
 
 /// Balances and holds of one bank's accounts. Holds are restored at recovery from the participant's journal, balances from the books (the
 /// bank's persistent table).
@@ -83,9 +83,9 @@ impl Account {
     }
 
     /// Applies a change that was checked or prepared, and not applied before.
-    fn apply(&mut self, id: TransactionId, change: Change) -> Result<(), VaultError> {
+    fn apply(&mut self, id: TransactionId, change: Change) -> Result<(), BankError> {
         let changed = self.balance.checked_add_signed(change.amount);
-        let changed = changed.ok_or_else(|| VaultError::Damaged {
+        let changed = changed.ok_or_else(|| BankError::Damaged {
             what: format!("{change:?} of {id} was prepared and cannot be applied: the account is {self:?}"),
         })?;
         self.balance = changed;
@@ -107,7 +107,7 @@ impl Accounts {
     }
 
     /// Opens this many accounts, numbered from 0, each with this balance.
-    pub(super) fn open(&mut self, accounts: u32, balance: u64) -> Result<(), VaultError> {
+    pub(super) fn open(&mut self, accounts: u32, balance: u64) -> Result<(), BankError> {
         self.books.open_accounts(accounts, balance)?;
         let opened = Account {
             balance,
@@ -123,7 +123,7 @@ impl Accounts {
         &mut self,
         transaction: TransactionId,
         change: Change,
-    ) -> Result<Result<(), Refusal>, VaultError> {
+    ) -> Result<Result<(), Refusal>, BankError> {
         self.release(transaction);
         let checked = match account(&mut self.accounts, &self.books, change.account)? {
             Some(account) => account
@@ -142,7 +142,7 @@ impl Accounts {
         &mut self,
         transaction: TransactionId,
         change: Change,
-    ) -> Result<(), VaultError> {
+    ) -> Result<(), BankError> {
         self.release(transaction);
         if !self.has(transaction)? {
             let account = account(&mut self.accounts, &self.books, change.account)?
@@ -163,7 +163,7 @@ impl Accounts {
     }
 
     /// Applies a prepared change unless it was applied before, and releases its holds.
-    pub(super) fn commit(&mut self, transaction: TransactionId, change: Change) -> Result<(), VaultError> {
+    pub(super) fn commit(&mut self, transaction: TransactionId, change: Change) -> Result<(), BankError> {
         let is_held = self.promises.remove(&transaction).is_some();
         // A change with holds has not been applied.
         let is_new = is_held || !self.has(transaction)?;
@@ -185,14 +185,14 @@ impl Accounts {
 
     /// Takes the committed changes since the last call. They have been written to the books; the caller has to record them in the change
     /// journal.
-    pub(super) fn take_unsynced(&mut self) -> Result<Vec<AppliedChange>, VaultError> {
+    pub(super) fn take_unsynced(&mut self) -> Result<Vec<AppliedChange>, BankError> {
         self.write_unsynced()?;
         self.written = 0;
         Ok(std::mem::take(&mut self.unsynced))
     }
 
     /// Writes committed changes to the books, without sync. One batch is much cheaper than individual writes.
-    pub(super) fn write_unsynced(&mut self) -> Result<(), VaultError> {
+    pub(super) fn write_unsynced(&mut self) -> Result<(), BankError> {
         let unwritten = self.unsynced[self.written..]
             .iter()
             .filter(|applied| applied.is_new);
@@ -202,7 +202,7 @@ impl Accounts {
         Ok(())
     }
 
-    fn write(&self, changes: &[(TransactionId, Change)]) -> Result<(), VaultError> {
+    fn write(&self, changes: &[(TransactionId, Change)]) -> Result<(), BankError> {
         let balance = |(_, change): &(_, Change)| {
             let account = self.accounts.get(&change.account);
             account.map(|account| (change.account, account.balance))
@@ -211,7 +211,7 @@ impl Accounts {
     }
 
     /// Whether the change of this id was applied.
-    fn has(&mut self, id: TransactionId) -> Result<bool, VaultError> {
+    fn has(&mut self, id: TransactionId) -> Result<bool, BankError> {
         self.write_unsynced()?;
         self.books.has(id)
     }
@@ -221,7 +221,7 @@ impl Accounts {
         &mut self,
         id: TransactionId,
         change: Change,
-    ) -> Result<Result<AppliedChange, Refusal>, VaultError> {
+    ) -> Result<Result<AppliedChange, Refusal>, BankError> {
         let applied = |is_new| Ok(Ok(AppliedChange { id, change, is_new }));
         // `has` first writes all earlier changes to the books. That is required, because the balance written below includes them.
         if self.has(id)? {
@@ -253,7 +253,7 @@ fn account<'a>(
     accounts: &'a mut HashMap<u32, Account>,
     books: &Books,
     number: u32,
-) -> Result<Option<&'a mut Account>, VaultError> {
+) -> Result<Option<&'a mut Account>, BankError> {
     Ok(match accounts.entry(number) {
         Entry::Occupied(known) => Some(known.into_mut()),
         Entry::Vacant(entry) => books.balance(number)?.map(|balance| {
@@ -265,8 +265,8 @@ fn account<'a>(
     })
 }
 
-fn missing_account(change: Change) -> VaultError {
-    VaultError::Damaged {
+fn missing_account(change: Change) -> BankError {
+    BankError::Damaged {
         what: format!("{change:?} was prepared, and the account does not exist"),
     }
 }

@@ -11,7 +11,7 @@ use unanimo_table::Checkpointer;
 
 use super::books::Books;
 use super::change::BYTES as CHANGE_BYTES;
-use super::{Change, VaultError};
+use super::{BankError, Change};
 
 /// Changes between checkpoints: enough that most accounts change more than once, and few enough that recovery reads little. The memtable
 /// holds up to about 1.5 times as many.
@@ -84,7 +84,7 @@ impl ChangeJournal {
         &self,
         changes: &[(TransactionId, Change)],
         durable: impl FnOnce(Result<(), JournalFailure>) + Send + 'static,
-    ) -> Result<(), VaultError> {
+    ) -> Result<(), BankError> {
         let (records, last) = changes.split_at(changes.len().saturating_sub(1) / PER_RECORD * PER_RECORD);
         for record in records.chunks(PER_RECORD) {
             self.journal.append_lazily(encode(record))?;
@@ -154,9 +154,9 @@ fn encode(changes: &[(TransactionId, Change)]) -> Bytes {
     record.into()
 }
 
-fn decode(record: &[u8]) -> Result<Vec<(TransactionId, Change)>, VaultError> {
+fn decode(record: &[u8]) -> Result<Vec<(TransactionId, Change)>, BankError> {
     let (entries, rest) = record.as_chunks::<ENTRY_BYTES>();
-    let damaged = |what: String| VaultError::Damaged { what };
+    let damaged = |what: String| BankError::Damaged { what };
     if !rest.is_empty() {
         return Err(damaged(format!(
             "invalid journal record length: {} bytes",
@@ -186,7 +186,7 @@ mod tests {
     use unanimo_table::{CheckpointStep, CheckpointWriter, MemoryTable, Table as _};
 
     use super::*;
-    use crate::vault::books::Totals;
+    use crate::bank::books::Totals;
 
     const CHANGE: Change = Change {
         account: 1,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use unanimo_core::TransactionId;
 use unanimo_table::{Batch, Table};
 
-use super::{Change, VaultError};
+use super::{BankError, Change};
 
 /// Entries per read.
 const PAGE: usize = 10_000;
@@ -36,7 +36,7 @@ impl Books {
     }
 
     /// Opens this many accounts, numbered from 0, each with this balance.
-    pub(super) fn open_accounts(&self, accounts: u32, balance: u64) -> Result<(), VaultError> {
+    pub(super) fn open_accounts(&self, accounts: u32, balance: u64) -> Result<(), BankError> {
         let mut batch = Batch::new();
         for account in 0..accounts {
             batch.put(account_key(account), balance.to_be_bytes());
@@ -45,13 +45,13 @@ impl Books {
     }
 
     /// The balance of an account; None if it is not open.
-    pub(super) fn balance(&self, account: u32) -> Result<Option<u64>, VaultError> {
+    pub(super) fn balance(&self, account: u32) -> Result<Option<u64>, BankError> {
         let value = self.table.get(&account_key(account))?;
         value.as_deref().map(read_balance).transpose()
     }
 
     /// Whether the change of this id is in the balances.
-    pub(super) fn has(&self, id: TransactionId) -> Result<bool, VaultError> {
+    pub(super) fn has(&self, id: TransactionId) -> Result<bool, BankError> {
         Ok(self.table.get(&change_key(id))?.is_some())
     }
 
@@ -60,7 +60,7 @@ impl Books {
         &self,
         changes: &[(TransactionId, Change)],
         balances: impl Iterator<Item = (u32, u64)>,
-    ) -> Result<(), VaultError> {
+    ) -> Result<(), BankError> {
         if changes.is_empty() {
             return Ok(());
         }
@@ -75,13 +75,13 @@ impl Books {
     }
 
     /// Applies a recorded change, unless it was applied before.
-    pub(super) fn apply_change(&self, id: TransactionId, change: Change) -> Result<(), VaultError> {
+    pub(super) fn apply_change(&self, id: TransactionId, change: Change) -> Result<(), BankError> {
         if self.has(id)? {
             return Ok(());
         }
         let balance = self.balance(change.account)?;
         let changed = balance.and_then(|balance| balance.checked_add_signed(change.amount));
-        let changed = changed.ok_or_else(|| VaultError::Damaged {
+        let changed = changed.ok_or_else(|| BankError::Damaged {
             what: format!(
                 "{change:?} of {id} was recorded and cannot be applied: the balance is {balance:?}"
             ),
@@ -90,7 +90,7 @@ impl Books {
     }
 
     /// Sums over all accounts. The caller must block concurrent writes.
-    pub(super) fn totals(&self) -> Result<Totals, VaultError> {
+    pub(super) fn totals(&self) -> Result<Totals, BankError> {
         let mut totals = Totals::default();
         self.scan_prefix(ACCOUNTS, |value| {
             totals.balance += read_balance(value)?;
@@ -106,8 +106,8 @@ impl Books {
     fn scan_prefix(
         &self,
         prefix: u8,
-        mut visit: impl FnMut(&[u8]) -> Result<(), VaultError>,
-    ) -> Result<(), VaultError> {
+        mut visit: impl FnMut(&[u8]) -> Result<(), BankError>,
+    ) -> Result<(), BankError> {
         let mut from = vec![prefix];
         loop {
             let page = self.table.scan(&from, Some(&[prefix + 1]), PAGE)?;
@@ -138,11 +138,11 @@ fn key<const N: usize, const K: usize>(kind: u8, number: [u8; N]) -> [u8; K] {
     key
 }
 
-fn read_balance(value: &[u8]) -> Result<u64, VaultError> {
+fn read_balance(value: &[u8]) -> Result<u64, BankError> {
     value
         .try_into()
         .map(u64::from_be_bytes)
-        .map_err(|_| VaultError::Damaged {
+        .map_err(|_| BankError::Damaged {
             what: format!("invalid stored balance {value:02x?}"),
         })
 }

@@ -14,7 +14,7 @@ use unanimo_participant::ParticipantOptions;
 use super::Change;
 use super::plain_sql::{Commit, PlainConnection, PlainConnections, REFUSED, failed};
 use crate::databases::PoolSizes;
-use crate::wire::{self, vault_server};
+use crate::wire::{self, bank_server};
 
 const SCHEMA: &str = "
     create table accounts (account int unsigned primary key, balance bigint not null check (balance >= 0));
@@ -27,7 +27,7 @@ const DELETE: &str = "delete from changes where id = ?";
 
 /// A bank whose accounts are in MariaDB. Clones share their state.
 #[derive(Clone)]
-pub(crate) struct MariaDbVault {
+pub(crate) struct MariaDbBank {
     pub(crate) accounts: Reservations<AccountReservation>,
     plain: Arc<PlainConnections<Conn>>,
 }
@@ -98,7 +98,7 @@ async fn insert_credit(sql: &mut Conn, id: TransactionId, change: Change) -> Res
     Ok(sql.affected_rows() == 1)
 }
 
-impl MariaDbVault {
+impl MariaDbBank {
     /// Connects the resource manager of this participant.
     pub(crate) async fn connect(
         url: &str,
@@ -172,7 +172,7 @@ impl PlainConnection for Conn {
 }
 
 #[tonic::async_trait]
-impl vault_server::Vault for MariaDbVault {
+impl bank_server::Bank for MariaDbBank {
     async fn open_accounts(
         &self,
         request: Request<wire::OpenAccountsRequest>,

@@ -4,9 +4,9 @@ use bytes::Bytes;
 use unanimo_core::TransactionId;
 use unanimo_participant::{Durable, Preparation, ResourceError, ResourceManager};
 
-use super::{Change, Vault, VaultError};
+use super::{Bank, BankError, Change};
 
-impl ResourceManager for Vault {
+impl ResourceManager for Bank {
     async fn prepare(
         &self,
         transaction: TransactionId,
@@ -42,8 +42,8 @@ impl ResourceManager for Vault {
     }
 }
 
-fn read_redo(redo: &[u8]) -> Result<Change, VaultError> {
-    Change::decode(redo).map_err(|error| VaultError::Damaged {
+fn read_redo(redo: &[u8]) -> Result<Change, BankError> {
+    Change::decode(redo).map_err(|error| BankError::Damaged {
         what: format!("cannot decode redo: {error}"),
     })
 }

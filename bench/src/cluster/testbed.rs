@@ -17,7 +17,7 @@ use super::world::{Addresses, CLUSTER, ClusterSettings, Role, Size, World, World
 use crate::figures::Slice;
 use crate::floor::time_fdatasync;
 use crate::load::{AccountRange, Calls, Pace, PayError, Payer, PaymentMode};
-use crate::wire::vault_client::VaultClient;
+use crate::wire::bank_client::BankClient;
 use crate::wire::{GetTotalsRequest, OpenAccountsRequest};
 
 /// Accounts at each bank: enough that payments seldom conflict.
@@ -34,7 +34,7 @@ const MAX_SLICE: Duration = Duration::from_secs(60);
 const CALL_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A running cluster with funded accounts.
-pub(crate) struct Stage<'a> {
+pub(crate) struct Testbed<'a> {
     pub(crate) world: &'a mut World,
     pub(crate) observer: Observer,
     pub(crate) payer: Payer,
@@ -45,7 +45,7 @@ pub(crate) struct Stage<'a> {
 /// The failure of a cluster, with the last log lines of every process.
 #[derive(Debug, Error)]
 #[error("{problem}\n{logs}")]
-pub struct StageError {
+pub struct TestbedError {
     #[source]
     // Boxed, to keep `Result`s small.
     problem: Box<Problem>,
@@ -70,7 +70,7 @@ pub(crate) enum Problem {
     #[error(transparent)]
     BadAddress(#[from] BadAddress),
     #[error("in the other cluster of the comparison: {0}")]
-    OtherCluster(#[from] Box<StageError>),
+    OtherCluster(#[from] Box<TestbedError>),
     #[error("{bank} failed to open or sum its accounts: {status}")]
     Bank { bank: String, status: Status },
     #[error("cannot measure fdatasync: {0}")]
@@ -80,8 +80,8 @@ pub(crate) enum Problem {
          --data"
     )]
     FsyncTooFast { fdatasync_us: f64 },
-    #[error("no payment was made within {lasting:?}")]
-    NoPayments { lasting: Duration },
+    #[error("no payment was made within {duration:?}")]
+    NoPayments { duration: Duration },
     #[error("an empty call failed: {0}")]
     Echo(Status),
     #[error(
@@ -98,31 +98,31 @@ pub(crate) enum Problem {
 
 /// Starts a cluster, runs `experiment` on it, and audits the balances. When this returns or is dropped, all processes have ended and
 /// their data is removed.
-pub(crate) async fn on_stage<T>(
+pub(crate) async fn with_testbed<T>(
     settings: &ClusterSettings,
     size: Size,
     hot: bool,
-    experiment: impl AsyncFnOnce(&mut Stage<'_>) -> Result<T, Problem>,
-) -> Result<T, StageError> {
+    experiment: impl AsyncFnOnce(&mut Testbed<'_>) -> Result<T, Problem>,
+) -> Result<T, TestbedError> {
     let started = World::start(settings, size).await;
-    let mut world = started.map_err(|error| StageError {
+    let mut world = started.map_err(|error| TestbedError {
         problem: Box::new(error.into()),
         logs: String::new(),
     })?;
     let result = async {
-        let mut stage = Stage::prepare(&mut world, hot).await?;
-        let result = experiment(&mut stage).await?;
-        stage.audit_balances().await?;
+        let mut testbed = Testbed::prepare(&mut world, hot).await?;
+        let result = experiment(&mut testbed).await?;
+        testbed.audit_balances().await?;
         Ok(result)
     };
     let result = result.await;
-    result.map_err(|problem| StageError {
+    result.map_err(|problem| TestbedError {
         problem: Box::new(problem),
         logs: world.log_tails(),
     })
 }
 
-impl<'a> Stage<'a> {
+impl<'a> Testbed<'a> {
     async fn prepare(world: &'a mut World, hot: bool) -> Result<Self, Problem> {
         let fdatasync_us = time_fdatasync(world.folder()).await?;
         if fdatasync_us < MIN_FDATASYNC_US {
@@ -146,7 +146,7 @@ impl<'a> Stage<'a> {
                 balance: OPENING_BALANCE,
             });
             request.set_timeout(CALL_TIMEOUT);
-            let opened = VaultClient::new(channel.clone()).open_accounts(request).await;
+            let opened = BankClient::new(channel.clone()).open_accounts(request).await;
             opened.map_err(|status| bank_failed(bank, status))?;
         }
         Ok(Self {
@@ -157,18 +157,18 @@ impl<'a> Stage<'a> {
         })
     }
 
-    /// Measures payments for the duration `lasting`, and returns when every decision is delivered. If no payment begins or none ends in
+    /// Measures payments for `duration`, and returns when every decision is delivered. If no payment begins or none ends in
     /// that interval, for example because the disk stalls, the slice is repeated with twice the duration.
     pub(crate) async fn slice(
         &mut self,
         mode: PaymentMode,
         pace: Pace,
-        mut lasting: Duration,
+        mut duration: Duration,
     ) -> Result<Slice, Problem> {
         loop {
             let before = self.observer.counters(self.world).await?;
             let from = Instant::now() + WARM_UP;
-            let until = from + lasting;
+            let until = from + duration;
             let calls = pace.pay(&self.payer, mode, until).await?;
             self.count_for_audit(&calls);
             let (per_second, latencies) = (calls.per_second(from, until), calls.latencies(from, until));
@@ -181,10 +181,10 @@ impl<'a> Stage<'a> {
                     used: self.observer.counters(self.world).await?.since(&before),
                 });
             }
-            if lasting >= MAX_SLICE {
-                return Err(Problem::NoPayments { lasting });
+            if duration >= MAX_SLICE {
+                return Err(Problem::NoPayments { duration });
             }
-            lasting *= 2;
+            duration *= 2;
         }
     }
 
@@ -199,7 +199,7 @@ impl<'a> Stage<'a> {
         for (bank, channel) in &self.payer.banks {
             let mut request = Request::new(GetTotalsRequest {});
             request.set_timeout(CALL_TIMEOUT);
-            let totals = VaultClient::new(channel.clone()).get_totals(request).await;
+            let totals = BankClient::new(channel.clone()).get_totals(request).await;
             let totals = totals.map_err(|status| bank_failed(bank, status))?.into_inner();
             found += totals.balance;
             changes.push(totals.changes);

@@ -28,9 +28,9 @@ use unanimo_participant::ResourceError;
 use unanimo_table::{Checkpointer, Table, TableError};
 
 pub(crate) use change::Change;
-pub(crate) use on_mariadb::MariaDbVault;
-pub(crate) use on_postgres::PostgresVault;
-pub use serving::{ServingError, VaultConfig, serve};
+pub(crate) use on_mariadb::MariaDbBank;
+pub(crate) use on_postgres::PostgresBank;
+pub use serving::{BankConfig, ServingError, serve};
 
 use accounts::{Accounts, AppliedChange, Refusal};
 use books::{Books, Totals};
@@ -38,7 +38,7 @@ use change_journal::ChangeJournal;
 
 /// One bank. Clones share their state.
 #[derive(Clone)]
-pub(crate) struct Vault {
+pub(crate) struct Bank {
     books: Books,
     checkpointer: Checkpointer,
     journal: ChangeJournal,
@@ -47,7 +47,7 @@ pub(crate) struct Vault {
 
 /// A fatal error of a bank.
 #[derive(Debug, Error)]
-enum VaultError {
+enum BankError {
     /// The table failed. The last change may or may not be on disk.
     #[error(transparent)]
     Table(#[from] TableError),
@@ -65,14 +65,14 @@ enum VaultError {
     },
 }
 
-impl From<VaultError> for ResourceError {
-    /// Every `VaultError` is fatal: a retry would not succeed.
-    fn from(error: VaultError) -> Self {
+impl From<BankError> for ResourceError {
+    /// Every `BankError` is fatal: a retry would not succeed.
+    fn from(error: BankError) -> Self {
         Self::failed(error)
     }
 }
 
-impl Vault {
+impl Bank {
     /// Opens the bank over this table and this disk, with the table's checkpointer. No change becomes durable until the caller runs the
     /// returned writer.
     fn open(
@@ -82,23 +82,23 @@ impl Vault {
     ) -> Result<(Self, Writer), OpenError> {
         let books = Books::new(table);
         let (journal, writer) = ChangeJournal::open(disk, &books, checkpointer.clone())?;
-        let vault = Self {
+        let bank = Self {
             accounts: Arc::new(Mutex::new(Accounts::new(books.clone()))),
             books,
             checkpointer,
             journal,
         };
-        Ok((vault, writer))
+        Ok((bank, writer))
     }
 
     /// Opens accounts with this balance, and returns when they are on disk.
-    async fn open_accounts(&self, accounts: u32, balance: u64) -> Result<(), VaultError> {
+    async fn open_accounts(&self, accounts: u32, balance: u64) -> Result<(), BankError> {
         self.accounts().open(accounts, balance)?;
         Ok(self.checkpointer.wait_durable().await?)
     }
 
     /// A consistent sum over all accounts.
-    fn totals(&self) -> Result<Totals, VaultError> {
+    fn totals(&self) -> Result<Totals, BankError> {
         let mut accounts = self.accounts();
         accounts.write_unsynced()?;
         self.books.totals()
@@ -109,7 +109,7 @@ impl Vault {
         &self,
         id: TransactionId,
         change: Change,
-    ) -> Result<Result<(), Refusal>, VaultError> {
+    ) -> Result<Result<(), Refusal>, BankError> {
         let applied = match self.accounts().change(id, change)? {
             Ok(applied) => applied,
             Err(refusal) => return Ok(Err(refusal)),
@@ -119,7 +119,7 @@ impl Vault {
     }
 
     /// Returns when all committed changes are on disk.
-    async fn sync(&self) -> Result<(), VaultError> {
+    async fn sync(&self) -> Result<(), BankError> {
         let applied = self.accounts().take_unsynced()?;
         match applied.is_empty() {
             true => Ok(()),
@@ -128,7 +128,7 @@ impl Vault {
     }
 
     /// Waits until applied changes are on disk, and makes their credits available.
-    async fn until_durable(&self, applied: Vec<AppliedChange>) -> Result<(), VaultError> {
+    async fn until_durable(&self, applied: Vec<AppliedChange>) -> Result<(), BankError> {
         let (sender, durable) = oneshot::channel();
         let accounts = Arc::clone(&self.accounts);
         let changes: Vec<_> = applied
@@ -149,7 +149,7 @@ impl Vault {
         match durable.await {
             Ok(result) => Ok(result.map_err(AppendError::Failed)?),
             // The channel closes without a result only if the writer panicked.
-            Err(_) => Err(VaultError::WriterLost),
+            Err(_) => Err(BankError::WriterLost),
         }
     }
 

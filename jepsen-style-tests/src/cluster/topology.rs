@@ -12,7 +12,7 @@ use crate::network::{self, Host, Network};
 use crate::random::Seed;
 
 /// The network of the processes.
-pub enum Place {
+pub enum Topology {
     /// The loopback interface: each process has a port of its own behind a proxy at another port. Needs no privileges; supports
     /// faults of links, not of packets. Each proxy reserves its process's port during restarts.
     Loopback(Network),
@@ -23,7 +23,7 @@ pub enum Place {
 /// The port of processes with their own IP addresses.
 const PORT: u16 = 7000;
 
-impl Place {
+impl Topology {
     /// Network namespaces if this machine supports them, else the loopback interface.
     pub fn best(layout: Layout, seed: Seed) -> io::Result<(Self, Addresses)> {
         match network::unavailable() {
@@ -50,12 +50,12 @@ impl Place {
 
     /// Proxies on the loopback interface.
     pub fn loopback(layout: Layout, seed: Seed) -> io::Result<(Self, Addresses)> {
-        let mut place = Self::Loopback(Network::of_proxies(seed)?);
+        let mut topology = Self::Loopback(Network::of_proxies(seed)?);
         let mut addresses = BTreeMap::new();
         for member in layout.members() {
-            addresses.insert(member, place.add(member)?);
+            addresses.insert(member, topology.add(member)?);
         }
-        Ok((place, Addresses::new(addresses)))
+        Ok((topology, Addresses::new(addresses)))
     }
 
     /// Creates the proxy or network namespace for another process, and returns its advertised address.
