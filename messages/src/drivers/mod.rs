@@ -23,3 +23,7 @@ pub(crate) use self::mysql_async::check_usable;
 pub use self::postgres::{PostgresConnection, PostgresConnector};
 #[cfg(feature = "tokio-postgres")]
 pub use self::tokio_postgres::{CachingClient, StatementCache};
+
+#[cfg(any(feature = "postgres", feature = "sqlx", feature = "sqlx08"))]
+const LAGGING_REPLY: &str = "the driver returned the reply to an earlier statement, such as an unfinished or refused COPY; the outcome is \
+                             unknown, drop the connection";

@@ -7,6 +7,7 @@ use tokio_postgres::types::{ToSql, Type};
 use tokio_postgres::{Client, Error, Row as SqlRow, SimpleQueryMessage, Statement};
 use unanimo_postgres::{ConnectError, Connector, Sql as Branch};
 
+use super::LAGGING_REPLY;
 use super::pipeline::Pipeline;
 use super::script::{self, Script};
 use super::tokio_postgres::{StatementCache, parameters, typed};
@@ -219,8 +220,8 @@ impl Connection for PostgresConnection {
             true => "select 1; commit",
             false => "commit",
         };
-        let committed = self.connection.client().batch_execute(commit);
-        Ok(self.pipeline.end_with(committed).await?)
+        let committed = self.connection.client().simple_query(commit);
+        check_reply(&self.pipeline.end_with(committed).await?)
     }
 
     async fn rollback(&mut self) -> Result<(), BoxError> {
@@ -261,8 +262,17 @@ impl Connection for PostgresConnection {
         script.call(self.prepare_named(statement, values).await?, values);
         script.push("commit");
         self.has_begun = false;
-        let committed = self.connection.client().batch_execute(script.text());
-        Ok(self.pipeline.end_with(committed).await?)
+        let committed = self.connection.client().simple_query(script.text());
+        check_reply(&self.pipeline.end_with(committed).await?)
+    }
+}
+
+/// Fails if the reply to a commit is empty. After a refused `COPY` the server sends a spare end of a reply, which the driver gives to the
+/// next statement.
+fn check_reply(reply: &[SimpleQueryMessage]) -> Result<(), BoxError> {
+    match reply.is_empty() {
+        true => Err(LAGGING_REPLY.into()),
+        false => Ok(()),
     }
 }
 

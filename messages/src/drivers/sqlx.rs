@@ -1,5 +1,6 @@
 //! Adapters for sqlx 0.9 and 0.8 on PostgreSQL: connections, including `&mut *transaction`, and pools as a service's database.
 
+use super::LAGGING_REPLY;
 use crate::database::{Column, Connection, Database, Row};
 use crate::sql::{BoxError, Dialect, Sql, Value};
 
@@ -38,6 +39,19 @@ macro_rules! ensure_open {
             $sqlx::Executor::execute(&mut $connection, $sqlx::raw_sql("savepoint unanimo_is_open")).await?;
         }
     };
+}
+
+/// Ends the transaction with statements that select `$echo`, and fails unless the reply has it. sqlx does not count the reply to a `COPY`
+/// whose `finish` is dropped, and gives each later statement the reply to its predecessor.
+macro_rules! end_with_echo {
+    ($sqlx:ident, $connection:expr, $statements:literal, $echo:literal) => {{
+        let rows = $sqlx::Executor::fetch_all($connection, $sqlx::raw_sql($statements)).await?;
+        let echo = rows.last().map(|row| $sqlx::Row::try_get::<&str, _>(row, 0));
+        match echo {
+            Some(Ok($echo)) => Ok(()),
+            _ => Err(LAGGING_REPLY.into()),
+        }
+    }};
 }
 
 macro_rules! implement {
@@ -110,8 +124,11 @@ macro_rules! implement {
                 ensure_open!($sqlx, *self);
                 // After a failed statement the server refuses the `select`, so the call fails. A commit alone would roll back, and
                 // report success.
-                $sqlx::Executor::execute(self, $sqlx::raw_sql("select 1; commit")).await?;
-                Ok(())
+                end_with_echo!($sqlx, self, "select 'committed'; commit", "committed")
+            }
+
+            async fn rollback(&mut self) -> Result<(), BoxError> {
+                end_with_echo!($sqlx, self, "rollback; select 'rolled back'", "rolled back")
             }
 
             async fn forget_statements(&mut self) -> Result<(), BoxError> {
@@ -131,9 +148,7 @@ macro_rules! implement {
                 // Outside of a transaction the statement would commit by itself.
                 ensure_open!($sqlx, *self);
                 Sql::execute(self, statement, values).await?;
-                // The statement has succeeded, so the checks of `commit` are not needed.
-                $sqlx::Executor::execute(self, $sqlx::raw_sql("commit")).await?;
-                Ok(())
+                end_with_echo!($sqlx, self, "select 'committed'; commit", "committed")
             }
         }
     };

@@ -4,6 +4,7 @@ use std::future::pending;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use futures::FutureExt as _;
 use tokio::select;
 use unanimo_messages::{
     BoxError, Bytes, Column, Connection as _, Consumer, ConsumerOptions, Database, DeadLetters, Dialect,
@@ -25,6 +26,39 @@ async fn a_pool_of_sqlx_is_the_database_of_a_consumer() {
     let pool = sqlx08::PgPool::connect(&world.url).await.unwrap();
     read_and_roll_back(&pool).await;
     consume(&world, pool).await;
+}
+
+/// sqlx gives the reply to the `COPY` to the next statement.
+#[tokio::test]
+async fn no_transaction_ends_successfully_after_a_cancelled_copy() {
+    macro_rules! check {
+        ($sqlx:ident, $name:literal) => {
+            let world = World::new(Dialect::Postgres, $name).await;
+            let pool = $sqlx::PgPool::connect(&world.url).await.unwrap();
+            let slow = "create table imports (line text check (pg_sleep(0.5) is not null))";
+            $sqlx::raw_sql(slow).execute(&pool).await.unwrap();
+            for end in ["commit", "commit_with", "rollback"] {
+                let mut sql = pool.connect().await.unwrap();
+                // Caches the statement of `commit_with`.
+                sql.begin().await.unwrap();
+                sql.commit_with("set local lock_timeout = 0", &[])
+                    .await
+                    .unwrap();
+                sql.begin().await.unwrap();
+                let mut copy = sql.copy_in_raw("copy imports from stdin").await.unwrap();
+                copy.send(&b"a\n"[..]).await.unwrap();
+                assert!(copy.finish().now_or_never().is_none());
+                let ended = match end {
+                    "commit" => sql.commit().await,
+                    "commit_with" => sql.commit_with("set local lock_timeout = 0", &[]).await,
+                    _ => sql.rollback().await,
+                };
+                assert!(ended.is_err(), "{end}");
+            }
+        };
+    }
+    check!(sqlx, "sqlx_copy");
+    check!(sqlx08, "sqlx08_copy");
 }
 
 async fn read_and_roll_back(database: &impl Database) {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::timeout;
 use unanimo_core::error_chain;
 use unanimo_messages::{
-    BoxError, Connection, Database as _, Outbox, PostgresConnection, PostgresConnector, Sql, Value,
+    BoxError, Bytes, Connection, Database as _, Outbox, PostgresConnection, PostgresConnector, Sql, Value,
 };
 
 use super::broker::RefusingBroker;
@@ -106,4 +106,25 @@ async fn a_transaction_begins_and_commits_with_statements_without_values() {
     let values: &[Value<'_>] = &[];
     assert_eq!(sql.begin_with(&[("select 1", values)]).await.unwrap(), [1]);
     sql.commit_with("select 2", values).await.unwrap();
+}
+
+/// The commit would take the server's spare reply for its own.
+#[tokio::test]
+async fn a_commit_fails_after_a_refused_copy() {
+    let world = TestOutbox::postgres("refused_copy").await;
+    for is_combined in [false, true] {
+        let mut sql = connect(&world).await;
+        let commit = async |sql: &mut PostgresConnection| match is_combined {
+            true => sql.commit_with("select 1", &[]).await,
+            false => sql.commit().await,
+        };
+        sql.begin().await.unwrap();
+        commit(&mut sql).await.unwrap();
+        sql.begin().await.unwrap();
+        let client = sql.client().await.unwrap();
+        // Kept, because closing the statement would consume the spare reply.
+        let copy = client.prepare("copy missing from stdin").await.unwrap();
+        assert!(client.copy_in::<_, Bytes>(&copy).await.is_err());
+        assert!(commit(&mut sql).await.is_err());
+    }
 }
