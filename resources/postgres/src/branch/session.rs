@@ -326,6 +326,10 @@ pub(crate) fn explain_error<D: Driver>(error: BoxError) -> Failure {
         if code == SqlState::INVALID_SQL_STATEMENT_NAME.code() {
             return Failure::Unavailable(error);
         }
+        // The outcome is unknown: the server may report a cancellation after a commit, when it logs the statement's duration.
+        if code == SqlState::QUERY_CANCELED.code() {
+            return Failure::Unavailable(error);
+        }
     }
     Failure::of::<D>(error)
 }

@@ -1,18 +1,19 @@
-//! Connections that break while a reservation is committed.
+//! Commits and promises whose reply is lost or misleading.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use local_processes::PostgresServer;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use unanimo_core::RequestHash;
 use unanimo_participant::shared_journal::Lookup;
-use unanimo_participant::{Bytes, ResourceManager as _};
+use unanimo_participant::{Bytes, Preparation, ResourceManager};
 use unanimo_postgres::PostgresOptions;
 
 use crate::reservations::take_lamp;
 use crate::reserving_processes::{reserve, start_process};
-use crate::support::{World, commit, transaction, yes};
+use crate::support::{World, commit, fresh_folder, take_seat, transaction, yes};
 
 /// A proxy that closes the connection instead of forwarding the server's reply to the first commit of a reservation.
 async fn drop_first_commit_reply(world: &World) -> PostgresOptions {
@@ -79,4 +80,53 @@ async fn a_shared_promise_survives_a_lost_reply() {
     assert!(matches!(found, Lookup::Promised { .. }), "{found:?}");
     manager.commit(transaction(1), Bytes::new()).await.unwrap();
     assert_eq!(world.lamps().await, (19, 1));
+}
+
+/// Requests a vote. Returns the redo if it is Yes.
+async fn try_vote(manager: &impl ResourceManager, number: u64, operation: Bytes) -> Option<Bytes> {
+    let Ok(Preparation::Yes { redo }) = manager.prepare(transaction(number), operation).await else {
+        return None;
+    };
+    match manager.vote(transaction(number), redo).await {
+        Ok(Preparation::Yes { redo }) => Some(redo),
+        _ => None,
+    }
+}
+
+/// The server defers a cancellation during a commit, and reports it after the commit, when it logs the statement's duration.
+#[tokio::test]
+async fn a_cancelled_commit_leaves_nothing_after_an_abort() {
+    async fn vote_and_abort(world: &World, manager: impl ResourceManager, operation: Bytes) {
+        let cancel = "select count(pg_cancel_backend(pid)) > 0 from pg_stat_activity where state = 'active' and pid <> pg_backend_pid() \
+                      and query ~ 'prepare transaction|insert into unanimo_reservations' and clock_timestamp() > query_start + '30 ms'";
+        let mut cancelled = 0;
+        // Repeated, because a cancellation may come too early or too late.
+        for number in 1.. {
+            let mut voting = std::pin::pin!(try_vote(&manager, number, operation.clone()));
+            let redo = tokio::select! {
+                redo = &mut voting => redo,
+                () = world.wait_until(cancel) => {
+                    cancelled += 1;
+                    voting.await
+                }
+            };
+            while manager.abort(transaction(number), redo.clone()).await.is_err() {}
+            assert_eq!((world.count_prepared().await, world.lamps().await), (0, (20, 0)));
+            assert!(number < 200, "no commit was cancelled");
+            if cancelled == 3 {
+                return;
+            }
+        }
+    }
+    let settings = [
+        ("max_prepared_transactions", "400"),
+        ("log_min_duration_statement", "0"),
+        ("commit_delay", "100000"),
+        ("commit_siblings", "0"),
+    ];
+    let server = PostgresServer::start(&fresh_folder(), &settings).unwrap();
+    let world = World::at(&server.url("postgres"), "cancelled_commit").await;
+    world.add_stock().await;
+    vote_and_abort(&world, world.start().await, take_seat(1)).await;
+    vote_and_abort(&world, world.reserving().await, take_lamp()).await;
 }
