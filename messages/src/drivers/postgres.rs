@@ -216,12 +216,12 @@ impl Connection for PostgresConnection {
         self.has_begun = false;
         // After a failed statement, a bare `commit` would roll back but report success. So another statement precedes the commit: the
         // pipelined one, or else `select 1`. The server rejects that statement, which exposes the failure.
-        let commit = match self.pipeline.is_empty() {
-            true => "select 1; commit",
-            false => "commit",
+        let (commit, statements) = match self.pipeline.is_empty() {
+            true => ("select 1; commit", 2),
+            false => ("commit", 1),
         };
         let committed = self.connection.client().simple_query(commit);
-        check_reply(&self.pipeline.end_with(committed).await?)
+        check_reply(&self.pipeline.end_with(committed).await?, statements)
     }
 
     async fn rollback(&mut self) -> Result<(), BoxError> {
@@ -263,16 +263,18 @@ impl Connection for PostgresConnection {
         script.push("commit");
         self.has_begun = false;
         let committed = self.connection.client().simple_query(script.text());
-        check_reply(&self.pipeline.end_with(committed).await?)
+        check_reply(&self.pipeline.end_with(committed).await?, 2)
     }
 }
 
-/// Fails if the reply to a commit is empty. After a refused `COPY` the server sends a spare end of a reply, which the driver gives to the
-/// next statement.
-fn check_reply(reply: &[SimpleQueryMessage]) -> Result<(), BoxError> {
-    match reply.is_empty() {
-        true => Err(LAGGING_REPLY.into()),
-        false => Ok(()),
+/// Fails unless the reply to a commit covers this many statements. After a refused `COPY` the server sends a spare, empty reply, which the
+/// driver gives to the next statement.
+fn check_reply(reply: &[SimpleQueryMessage], statements: usize) -> Result<(), BoxError> {
+    let is_complete =
+        |message: &&SimpleQueryMessage| matches!(message, SimpleQueryMessage::CommandComplete(_));
+    match reply.iter().filter(is_complete).count() == statements {
+        true => Ok(()),
+        false => Err(LAGGING_REPLY.into()),
     }
 }
 

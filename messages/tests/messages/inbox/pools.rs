@@ -35,8 +35,9 @@ async fn no_transaction_ends_successfully_after_a_cancelled_copy() {
         ($sqlx:ident, $name:literal) => {
             let world = World::new(Dialect::Postgres, $name).await;
             let pool = $sqlx::PgPool::connect(&world.url).await.unwrap();
-            let slow = "create table imports (line text check (pg_sleep(0.5) is not null))";
-            $sqlx::raw_sql(slow).execute(&pool).await.unwrap();
+            let create =
+                "create table imports (line text check (pg_advisory_xact_lock_shared(918274) is not null))";
+            $sqlx::raw_sql(create).execute(&pool).await.unwrap();
             for end in ["commit", "commit_with", "rollback"] {
                 let mut sql = pool.connect().await.unwrap();
                 // Caches the statement of `commit_with`.
@@ -45,9 +46,15 @@ async fn no_transaction_ends_successfully_after_a_cancelled_copy() {
                     .await
                     .unwrap();
                 sql.begin().await.unwrap();
+                // Holds the reply to the `COPY` back.
+                let mut lock = pool.connect().await.unwrap();
+                lock.execute("select pg_advisory_lock(918274)", &[])
+                    .await
+                    .unwrap();
                 let mut copy = sql.copy_in_raw("copy imports from stdin").await.unwrap();
                 copy.send(&b"a\n"[..]).await.unwrap();
                 assert!(copy.finish().now_or_never().is_none());
+                drop(lock);
                 let ended = match end {
                     "commit" => sql.commit().await,
                     "commit_with" => sql.commit_with("set local lock_timeout = 0", &[]).await,
