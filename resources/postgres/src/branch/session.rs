@@ -229,7 +229,7 @@ impl<D: Driver> Session<D> {
         match D::run(&mut self.lease.connection, &all).await {
             Ok(_) => Ok(PrepareResult::Yes),
             Err(error) if was_prepared_before::<D>(&error) => Ok(PrepareResult::Duplicate),
-            Err(error) => Err(explain_error::<D>(error)),
+            Err(error) => Err(explain_commit_error::<D>(error)),
         }
     }
 
@@ -326,10 +326,17 @@ pub(crate) fn explain_error<D: Driver>(error: BoxError) -> Failure {
         if code == SqlState::INVALID_SQL_STATEMENT_NAME.code() {
             return Failure::Unavailable(error);
         }
-        // The outcome is unknown: the server may report a cancellation after a commit, when it logs the statement's duration.
-        if code == SqlState::QUERY_CANCELED.code() {
-            return Failure::Unavailable(error);
-        }
     }
     Failure::of::<D>(error)
+}
+
+/// Like [`explain_error`], for statements that end with `COMMIT` or `PREPARE TRANSACTION`. After a cancellation their outcome is unknown:
+/// the server may report it after the commit, when it logs the statement's duration.
+pub(crate) fn explain_commit_error<D: Driver>(error: BoxError) -> Failure {
+    match D::cause(&*error) {
+        Some(Cause::Server { code, .. }) if code == SqlState::QUERY_CANCELED.code() => {
+            Failure::Unavailable(error)
+        }
+        _ => explain_error::<D>(error),
+    }
 }

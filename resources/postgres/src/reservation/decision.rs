@@ -6,7 +6,7 @@ use unanimo_core::participant::must_apply;
 use unanimo_participant::{ResourceError, TransactionId};
 
 use super::{Request, Reservation, Reservations, hold_table};
-use crate::branch::session::{Session, explain_error};
+use crate::branch::session::{Session, explain_commit_error, explain_error};
 use crate::connections::driver::{BoxError, Cause, Driver};
 use crate::connections::echo::Echo;
 use crate::connections::failure::Failure;
@@ -186,6 +186,7 @@ async fn execute<D: Driver>(session: &mut Session<D>, statements: &str) -> Resul
         }) if code == SqlState::UNIQUE_VIOLATION.code() => {
             Failure::Refused("the transaction has reserved before".to_owned())
         }
+        _ if statements.ends_with("; commit") => explain_commit_error::<D>(error),
         _ => explain_error::<D>(error),
     })
 }
