@@ -9,9 +9,9 @@ use mysql_async::prelude::Queryable as _;
 use mysql_async::{Conn, Error};
 use tokio::runtime::Handle;
 use unanimo_core::error_chain;
-use unanimo_mariadb::{ConnectError, Connector, SessionKey, Sql as Branch};
+use unanimo_mariadb::{CheckedConnection, ConnectError, Connector, SessionKey, Sql as Branch};
 
-use super::mysql_async::{UNUSABLE, encode};
+use super::mysql_async::encode;
 use crate::database::{Column, Connection, Database, Row};
 use crate::sql::{BoxError, Dialect, Sql, Value};
 
@@ -77,12 +77,11 @@ impl Database for MariaDbConnector {
     async fn connect(&self) -> Result<MariaDbConnection, BoxError> {
         let (connection, key) = self.0.connect_killable().await?;
         Ok(MariaDbConnection {
-            connection,
+            connection: CheckedConnection::new(connection),
             connector: Arc::clone(&self.0),
             key,
             has_begun: false,
             has_failed: false,
-            was_cancelled: false,
         })
     }
 }
@@ -94,7 +93,7 @@ impl Database for MariaDbConnector {
 /// rolls back the later statements, and returns an error. It does not detect other errors of statements that run directly on the [`Conn`]:
 /// MariaDB commits the remaining statements.
 pub struct MariaDbConnection {
-    connection: Conn,
+    connection: CheckedConnection,
     connector: Arc<Connector>,
     key: SessionKey,
     /// Whether `begin` was called since the last commit or rollback.
@@ -102,30 +101,13 @@ pub struct MariaDbConnection {
     /// Whether [`Sql::execute`] or [`Connection::query`] has failed since the transaction began: MariaDB would still commit the other
     /// statements. Statements that run directly on the [`Conn`] are not tracked.
     has_failed: bool,
-    /// Whether a statement has followed a cancelled one. It has cleared the driver's own flag.
-    was_cancelled: bool,
-}
-
-impl MariaDbConnection {
-    /// The connection. Returns an error if the future of a statement was dropped before its reply: the next statement would receive that
-    /// reply.
-    fn checked_connection(&mut self) -> Result<&mut Conn, BoxError> {
-        match self.is_usable() {
-            true => Ok(&mut self.connection),
-            false => Err(UNUSABLE.into()),
-        }
-    }
-
-    fn is_usable(&self) -> bool {
-        !self.was_cancelled && !self.connection.is_disconnected()
-    }
 }
 
 impl Drop for MariaDbConnection {
     /// Kills the session if a statement may be running. The server does not notice a closed socket while it waits for a row lock, so
     /// abandoned sessions would keep their locks, and fill the server.
     fn drop(&mut self) {
-        if !self.is_usable()
+        if !self.connection.is_usable()
             && let Ok(runtime) = Handle::try_current()
         {
             let (connector, key) = (Arc::clone(&self.connector), self.key);
@@ -148,8 +130,7 @@ impl Deref for MariaDbConnection {
 
 impl DerefMut for MariaDbConnection {
     fn deref_mut(&mut self) -> &mut Conn {
-        self.was_cancelled = !self.is_usable();
-        &mut self.connection
+        self.connection.lend()
     }
 }
 
@@ -159,7 +140,7 @@ impl Sql for MariaDbConnection {
     }
 
     async fn execute(&mut self, statement: &'static str, values: &[Value<'_>]) -> Result<u64, BoxError> {
-        let done = self.checked_connection()?.execute(statement, values).await;
+        let done = self.connection.usable()?.execute(statement, values).await;
         self.has_failed |= done.is_err();
         done
     }
@@ -172,7 +153,7 @@ impl Connection for MariaDbConnection {
 
     async fn query(&mut self, query: &'static str, values: &[Value<'_>]) -> Result<Vec<Row>, BoxError> {
         let (query, parameters) = encode(query, values);
-        let found = self.checked_connection()?.exec(query, parameters).await;
+        let found = self.connection.usable()?.exec(query, parameters).await;
         self.has_failed |= found.is_err();
         let rows: Vec<mysql_async::Row> = found?;
         let row = |row: mysql_async::Row| {
@@ -186,7 +167,7 @@ impl Connection for MariaDbConnection {
         let begin = if self.has_begun { BEGIN_AGAIN } else { BEGIN };
         self.has_begun = true;
         self.has_failed = false;
-        Ok(self.checked_connection()?.query_drop(begin).await?)
+        Ok(self.connection.run(begin).await.map(drop)?)
     }
 
     async fn commit(&mut self) -> Result<(), BoxError> {
@@ -197,7 +178,7 @@ impl Connection for MariaDbConnection {
             );
         }
         let commit = if self.has_begun { COMMIT } else { "commit" };
-        let Err(error) = self.checked_connection()?.query_drop(commit).await else {
+        let Err(error) = self.connection.run(commit).await else {
             self.has_begun = false;
             return Ok(());
         };
@@ -217,7 +198,7 @@ impl Connection for MariaDbConnection {
         } else {
             "rollback"
         };
-        Ok(self.checked_connection()?.query_drop(rollback).await?)
+        Ok(self.connection.run(rollback).await.map(drop)?)
     }
 }
 

@@ -13,7 +13,7 @@ use crate::sql::{BoxError, Dialect, Sql, Value};
 /// for those tables have to go through the server's conversion.
 const OWN_TABLES: &str = "unanimo_";
 
-pub(super) const UNUSABLE: &str =
+const UNUSABLE: &str =
     "the connection is closed, or a statement on it was cancelled in flight; connect again";
 
 /// Fails if the future of a statement was dropped before its reply: the next statement would receive that reply.

@@ -69,6 +69,8 @@ mod xa;
 mod xa_branch;
 
 pub use check::ServerError;
+#[doc(hidden)]
+pub use connections::checked::CheckedConnection;
 pub use connections::connection::ConnectionError;
 pub use connections::failure::BoxError;
 pub use connections::sql::Sql;

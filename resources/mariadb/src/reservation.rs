@@ -299,11 +299,14 @@ impl<R: Reservation> Reservations<R> {
         operation: Option<&[u8]>,
     ) -> Result<(), Failure> {
         let request = Self::read(operation.unwrap_or_default()).map_err(unreadable)?;
+        let operation = match request {
+            Request::Operation(operation) => operation,
+            Request::Holds(holds) => return self.end_holds(session, transaction, &holds, end).await,
+        };
         let mut sql = session.sql(transaction)?;
-        let applied = match (request, end) {
-            (Request::Operation(operation), End::Confirm) => self.service.confirm(&mut sql, &operation).await,
-            (Request::Operation(operation), End::Cancel) => self.service.cancel(&mut sql, &operation).await,
-            (Request::Holds(holds), end) => return self.end_holds(&mut sql, &holds, end).await,
+        let applied = match end {
+            End::Confirm => self.service.confirm(&mut sql, &operation).await,
+            End::Cancel => self.service.cancel(&mut sql, &operation).await,
         };
         applied.map_err(Failure::of_operation)
     }

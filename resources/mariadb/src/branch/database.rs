@@ -262,14 +262,23 @@ impl Database {
 
     /// Rolls back with these statements. If they fail, kills the connection, so that the server rolls back.
     pub(crate) async fn roll_back(&self, session: Session, statements: &str) -> Result<(), ResourceError> {
-        let rolled_back = timeout(TIMEOUT, session.run(statements)).await;
-        if matches!(rolled_back, Ok(Ok(()))) {
+        self.roll_back_reading::<Row>(session, statements).await.map(drop)
+    }
+
+    /// Like [`roll_back`](Self::roll_back), and returns the rows of the only query among the statements. None if they failed.
+    pub(crate) async fn roll_back_reading<R: FromRow + Send + 'static>(
+        &self,
+        session: Session,
+        statements: &str,
+    ) -> Result<Option<Vec<R>>, ResourceError> {
+        if let Ok(Ok(rows)) = timeout(TIMEOUT, session.rows(statements)).await {
             session.end();
-            return Ok(());
+            return Ok(Some(rows));
         }
         let connection = session.connection_id();
         drop(session);
-        self.end_connection(connection).await
+        self.end_connection(connection).await?;
+        Ok(None)
     }
 
     /// The statements that end the SQL transaction of an operation without a promise.

@@ -3,7 +3,6 @@
 //! Only [`Lease::give_back`] returns a connection to the pool. A lease that is dropped closes its connection. Unlike the driver's own pool,
 //! this pool never resets connections, because a reset after `XA PREPARE` loses the commit.
 
-use std::ops::{Deref, DerefMut};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -11,6 +10,7 @@ use mysql_async::Conn;
 use tokio::sync::{Mutex as AsyncMutex, OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout};
 
+use super::checked::CheckedConnection;
 use super::connection::{ConnectionError, Target};
 use crate::names::Names;
 
@@ -31,36 +31,6 @@ struct IdleConnection {
     connection: Conn,
     /// The start time of the next SQL transaction, if it was begun in advance.
     begun: Option<Instant>,
-}
-
-/// The connection of a [`Lease`]. Detects a statement whose future was dropped before its reply: each later statement would receive the
-/// reply of its predecessor.
-pub(crate) struct CheckedConnection {
-    connection: Conn,
-    /// The driver's own flag is cleared by the next statement.
-    was_cancelled: bool,
-}
-
-impl CheckedConnection {
-    /// Whether the connection is open, and the next statement gets its own reply.
-    pub(crate) fn is_usable(&self) -> bool {
-        !self.was_cancelled && !self.connection.is_disconnected()
-    }
-}
-
-impl Deref for CheckedConnection {
-    type Target = Conn;
-
-    fn deref(&self) -> &Conn {
-        &self.connection
-    }
-}
-
-impl DerefMut for CheckedConnection {
-    fn deref_mut(&mut self) -> &mut Conn {
-        self.was_cancelled |= self.connection.is_disconnected();
-        &mut self.connection
-    }
 }
 
 /// A connection in use. Dropping it closes the connection.
@@ -119,10 +89,7 @@ impl Pool {
         Ok(Lease {
             id: connection.id(),
             version: connection.server_version(),
-            connection: Arc::new(AsyncMutex::new(CheckedConnection {
-                connection,
-                was_cancelled: false,
-            })),
+            connection: Arc::new(AsyncMutex::new(CheckedConnection::new(connection))),
             is_new,
             has_begun: begun.is_some_and(|begun| begun.elapsed() < MAX_UNCHECKED_IDLE),
             idle: Arc::clone(&self.idle),
@@ -148,7 +115,7 @@ impl Lease {
     /// operation has kept a handle, the connection is not reused, and closes with the last handle.
     pub(crate) fn give_back(self) {
         let connection = Arc::into_inner(self.connection).map(AsyncMutex::into_inner);
-        if let Some(CheckedConnection { connection, .. }) = connection.filter(CheckedConnection::is_usable) {
+        if let Some(connection) = connection.and_then(CheckedConnection::into_reusable) {
             let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
             idle.push(IdleConnection {
                 connection,
@@ -162,8 +129,7 @@ impl Lease {
     /// Closes the connection.
     pub(crate) async fn close(self) {
         if let Some(connection) = Arc::into_inner(self.connection) {
-            // A failed disconnect does not matter: the server notices the closed connection.
-            let _ = connection.into_inner().connection.disconnect().await;
+            connection.into_inner().close().await;
         }
     }
 }

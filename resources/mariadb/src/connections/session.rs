@@ -7,8 +7,9 @@ use mysql_async::{Params, Row};
 use tokio::sync::{OwnedMutexGuard, OwnedSemaphorePermit};
 use unanimo_participant::TransactionId;
 
+use super::checked::CheckedConnection;
 use super::failure::Failure;
-use super::pool::{CheckedConnection, Lease};
+use super::pool::Lease;
 use super::sql::Sql;
 
 /// Begins an SQL transaction.
@@ -64,8 +65,9 @@ impl Session {
         let rows = match start {
             Start::Early => Vec::new(),
             Start::EarlyWith(query, values) => {
-                let rows = session.connection()?.exec(query, values.clone()).await;
-                rows.map_err(Failure::of_guard)?
+                let mut connection = session.connection()?;
+                let reading = async { connection.usable()?.exec(query, values.clone()).await };
+                reading.await.map_err(Failure::of_guard)?
             }
             Start::Statements(statements) => session.rows(statements).await?,
         };
@@ -74,7 +76,8 @@ impl Session {
 
     /// The SQL transaction, for an operation.
     pub(crate) fn sql(&self, transaction: TransactionId) -> Result<Sql, Failure> {
-        let connection = self.connection()?;
+        let mut connection = self.connection()?;
+        connection.usable().map_err(Failure::of_guard)?;
         Ok(Sql {
             connection,
             transaction,
@@ -83,8 +86,7 @@ impl Session {
 
     /// Runs statements of this library.
     pub(crate) async fn run(&self, statements: &str) -> Result<(), Failure> {
-        let done = self.connection()?.query_drop(statements).await;
-        done.map_err(Failure::of_guard)
+        self.rows::<Row>(statements).await.map(drop)
     }
 
     /// Executes a last change and commits. Returns an error if the operation has ended the SQL transaction. Uses a single compound
@@ -93,30 +95,29 @@ impl Session {
     /// Also begins the next SQL transaction: it disables autocommit and sets a savepoint. An idle connection with such a transaction holds
     /// no locks.
     pub(crate) async fn commit(&mut self, change: &str, values: Params) -> Result<(), Failure> {
-        self.commit_then::<Row>(change, None, values).await.map(drop)
+        self.commit_then(change, &[], values).await.map(drop)
     }
 
-    /// Like [`commit`](Self::commit), and returns the rows of the query in `then`, which follows the commit. The query must not read a
-    /// table, because the next SQL transaction would inherit its snapshot.
-    pub(crate) async fn commit_then<R: FromRow + Send + 'static>(
+    /// Like [`commit`](Self::commit), and evaluates `columns` after the commit. They must not read a table, because the next SQL
+    /// transaction would inherit their snapshot.
+    pub(crate) async fn commit_then(
         &mut self,
         change: &str,
-        then: Option<&str>,
+        columns: &[&str],
         values: Params,
-    ) -> Result<Vec<R>, Failure> {
+    ) -> Result<Row, Failure> {
         // Sets `autocommit` again, because the operation may have changed it.
-        let begin = format!("set autocommit = 0; {SET_GUARD}");
-        let then = then.map_or_else(String::new, |query| format!("{query}; "));
-        let commit = format!("begin not atomic {RELEASE_GUARD}; {change}; commit; {begin}; {then}end");
-        let committed = self.connection()?.exec(commit, values).await;
-        let rows = committed.map_err(Failure::of_commit)?;
+        let commit = format!("{RELEASE_GUARD}; {change}; commit; set autocommit = 0; {SET_GUARD}");
+        let committed = self.connection()?.run_compound(&commit, columns, values).await;
+        let row = committed.map_err(Failure::of_commit)?;
         self.lease.has_begun = true;
-        Ok(rows)
+        Ok(row)
     }
 
     /// Runs a statement of this library, and returns the number of rows that it changed. A statement with values is prepared.
     pub(crate) async fn change(&self, statement: &str, values: Params) -> Result<u64, Failure> {
         let mut connection = self.connection()?;
+        let connection = connection.usable().map_err(Failure::of_guard)?;
         let done = match values {
             Params::Empty => connection.query_drop(statement).await,
             values => connection.exec_drop(statement, values).await,
@@ -130,17 +131,12 @@ impl Session {
         &self,
         statements: &str,
     ) -> Result<Vec<R>, Failure> {
-        let mut connection = self.connection()?;
-        let reading = async {
-            let mut results = connection.query_iter(statements).await?;
-            let mut rows = Vec::new();
-            while !results.is_empty() {
-                rows.extend(results.collect::<R>().await?);
-            }
-            results.drop_result().await?;
-            Ok(rows)
-        };
-        reading.await.map_err(Failure::of_guard)
+        let rows = self.connection()?.run(statements).await;
+        Ok(rows
+            .map_err(Failure::of_guard)?
+            .into_iter()
+            .map(R::from_row)
+            .collect())
     }
 
     /// A setting for `set statement` that makes the statement lock the latest version of each row. Otherwise, with snapshot isolation,
@@ -162,11 +158,6 @@ impl Session {
         Arc::clone(&self.lease.permit)
     }
 
-    /// Whether this library can run statements: the operation has neither kept its [`Sql`] nor cancelled a statement.
-    pub(crate) fn is_usable(&self) -> bool {
-        self.connection().is_ok()
-    }
-
     /// Whether an operation still holds its [`Sql`].
     pub(crate) fn is_shared(&self) -> bool {
         Arc::strong_count(&self.lease.connection) > 1
@@ -184,13 +175,7 @@ impl Session {
 
     fn connection(&self) -> Result<OwnedMutexGuard<CheckedConnection>, Failure> {
         let connection = Arc::clone(&self.lease.connection).try_lock_owned();
-        let connection = connection.map_err(|_| Failure::Leaked)?;
-        match connection.is_usable() {
-            true => Ok(connection),
-            false => Err(Failure::Unavailable(
-                "the connection is closed, or a statement on it was cancelled in flight".into(),
-            )),
-        }
+        connection.map_err(|_| Failure::Leaked)
     }
 }
 

@@ -6,7 +6,7 @@ use mysql_async::Conn;
 use tokio::sync::OwnedMutexGuard;
 use unanimo_participant::TransactionId;
 
-use super::pool::CheckedConnection;
+use super::checked::CheckedConnection;
 
 /// The SQL transaction in which an operation runs, as a connection of [`mysql_async`]. Its
 /// [`Queryable`](mysql_async::prelude::Queryable) has the methods for queries.
@@ -15,8 +15,8 @@ use super::pool::CheckedConnection;
 /// `CREATE TABLE` and `TRUNCATE` also end the transaction.
 ///
 /// If the future of a statement is dropped before its reply, as by `timeout` or `select!`, the operation has to return: the driver would
-/// give that reply to the next statement. The library then closes the connection, and never votes Yes. It cannot detect further statements
-/// that use the same borrow of the [`Conn`].
+/// give that reply to the next statement. The library then closes the connection, and never votes Yes. If further statements use the
+/// same borrow of the [`Conn`], it notices only after its own commit, so the operation's work may take effect.
 pub struct Sql {
     pub(crate) connection: OwnedMutexGuard<CheckedConnection>,
     pub(crate) transaction: TransactionId,
@@ -40,6 +40,6 @@ impl Deref for Sql {
 
 impl DerefMut for Sql {
     fn deref_mut(&mut self) -> &mut Conn {
-        &mut self.connection
+        self.connection.lend()
     }
 }

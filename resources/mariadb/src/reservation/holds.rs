@@ -19,8 +19,9 @@ use crate::branch::database::{BATCH, Database};
 use crate::check::{create_table, with_check_timeout};
 use crate::connections::deadline::unavailable;
 use crate::connections::failure::{BoxError, Failure};
-use crate::connections::session::{BEGIN, RELEASE_GUARD, ROLLBACK};
+use crate::connections::session::{BEGIN, RELEASE_GUARD, ROLLBACK, Session};
 use crate::connections::sql::Sql;
+use crate::names::Names;
 
 /// The columns that [`hold_table::lock`] reads.
 type Row = (Vec<u8>, Option<String>, bool);
@@ -201,41 +202,35 @@ impl<R: Reservation> Reservations<R> {
     /// Applies the decision to the holds that the transaction has promised.
     pub(super) async fn end_holds(
         &self,
-        sql: &mut Sql,
+        session: &Session,
+        transaction: TransactionId,
         holds: &BTreeSet<HoldId>,
         end: End,
     ) -> Result<(), Failure> {
-        let failed = |error: mysql_async::Error| Failure::of_operation(error.into());
-        let (names, transaction) = (self.database.names(), sql.transaction());
-        match end {
-            End::Cancel => {
-                let clear = hold_table::clear_promise(names, holds, transaction);
-                sql.query_drop(clear).await.map_err(failed)
-            }
-            End::Confirm => {
-                for hold in holds {
-                    let found: Option<Row> = sql
-                        .query_first(hold_table::lock(names, hold))
-                        .await
-                        .map_err(failed)?;
-                    let found = found.map(read).transpose().map_err(Failure::of_operation)?;
-                    let Some((operation, _)) =
-                        found.filter(|(_, state)| state.promised_by == Some(transaction))
-                    else {
-                        return Err(Failure::Lost(format!(
-                            "{} lacks the hold {hold}",
-                            hold_table::TABLE
-                        )));
-                    };
-                    let operation = R::read(&operation).map_err(unreadable)?;
-                    let delete = hold_table::delete(names, hold);
-                    sql.query_drop(delete).await.map_err(failed)?;
-                    let confirmed = self.service.confirm(sql, &operation).await;
-                    confirmed.map_err(Failure::of_operation)?;
-                }
-                Ok(())
-            }
+        let names = self.database.names();
+        if let End::Cancel = end {
+            return session
+                .run(&hold_table::clear_promise(names, holds, transaction))
+                .await;
         }
+        for hold in holds {
+            let found = lock(session, names, hold).await?;
+            let Some((operation, _)) = found.filter(|(_, state)| state.promised_by == Some(transaction))
+            else {
+                return Err(Failure::Lost(format!(
+                    "{} lacks the hold {hold}",
+                    hold_table::TABLE
+                )));
+            };
+            let operation = R::read(&operation).map_err(unreadable)?;
+            session.run(&hold_table::delete(names, hold)).await?;
+            let confirmed = self
+                .service
+                .confirm(&mut session.sql(transaction)?, &operation)
+                .await;
+            confirmed.map_err(Failure::of_operation)?;
+        }
+        Ok(())
     }
 
     /// Releases expired holds if they may have caused a refusal with this reason.
@@ -275,9 +270,7 @@ impl<R: Reservation> Reservations<R> {
         let begin = format!("{READ_COMMITTED}; {BEGIN}");
         let (session, _) = database.begin_hold::<Row>(&begin).await?;
         let ended = kill_if_cancelled(database, &session, async {
-            let found: Vec<Row> = session.rows(&hold_table::lock(database.names(), hold)).await?;
-            let found = found.into_iter().next().map(read).transpose();
-            let Some((operation, state)) = found.map_err(Failure::of_operation)? else {
+            let Some((operation, state)) = lock(&session, database.names(), hold).await? else {
                 session.run("commit").await?;
                 return Ok(true);
             };
@@ -320,6 +313,13 @@ fn expired_hold_id((hold, transaction): (String, Option<String>)) -> Option<Hold
         return hold.parse().ok();
     }
     None
+}
+
+/// Locks the row of a hold, and reads its operation and state.
+async fn lock(session: &Session, names: &Names, hold: &HoldId) -> Result<Option<(Vec<u8>, Hold)>, Failure> {
+    let found: Vec<Row> = session.rows(&hold_table::lock(names, hold)).await?;
+    let found = found.into_iter().next().map(read).transpose();
+    found.map_err(Failure::of_operation)
 }
 
 fn read((operation, transaction, is_overdue): Row) -> Result<(Vec<u8>, Hold), BoxError> {

@@ -248,14 +248,12 @@ impl ReservationJournal {
         let promise = tables::promise(self.database.names(), &liveness, session.latest_rows());
         let values =
             tables::promise_values(self.database.names(), transaction, request, [&record, &operation]);
-        let promising =
-            session.commit_then::<(u64, Option<bool>)>(&promise, Some(tables::AFTER_PROMISE), values);
+        let promising = session.commit_then(&promise, tables::AFTER_PROMISE, values);
         let promised = with_timeout(promising).await?;
         let reason = match promised {
-            Ok(positions) => {
-                // Without a row, the reply belongs to a statement of the operation, which has cancelled an earlier one.
-                let &(position, _) = positions
-                    .first()
+            Ok(row) => {
+                let position = row
+                    .get(0)
                     .ok_or_else(|| unavailable("the reply to the promise has no position"))?;
                 call.finish(None);
                 session.end();
@@ -305,15 +303,11 @@ impl ReservationJournal {
     ) -> Result<bool, ResourceError> {
         let refuse = tables::refuse(self.database.names(), transaction);
         // Prefers the operation's own connection, because the connections for decisions may be busy for seconds.
-        if session.is_usable() {
-            let is_promised: Vec<bool> = try_with_timeout(session.rows(&refuse)).await?;
-            session.end();
-            return Ok(is_promised.contains(&true));
-        }
-        let connection = session.connection_id();
-        drop(session);
-        self.database.end_connection(connection).await?;
-        Ok(self.database.execute::<bool>(&refuse).await?.contains(&true))
+        let is_promised = match self.database.roll_back_reading(session, &refuse).await? {
+            Some(rows) => rows,
+            None => self.database.execute(&refuse).await?,
+        };
+        Ok(is_promised.contains(&true))
     }
 
     async fn find_in_journal(&self, transaction: TransactionId) -> Result<Lookup, ResourceError> {

@@ -57,6 +57,9 @@ pub(crate) const HANG: &str = "hang";
 
 /// A script entry that drops the future of a statement before its reply.
 pub(crate) const CANCEL: &str = "cancel";
+/// The start of a script entry that is like [`CANCEL`], and then runs the rest of the entry through the same borrow of the connection,
+/// which clears the driver's flag.
+pub(crate) const CANCEL_THEN: &str = "cancel, then ";
 /// A script entry that fails unless the previous statement has changed one row.
 pub(crate) const EXPECT_ONE_ROW: &str = "expect one row";
 
@@ -94,6 +97,11 @@ impl Script {
             }
             let done = match statement.as_str() {
                 CANCEL => sql.query_drop("do sleep(1)").now_or_never().unwrap_or(Ok(())),
+                entry if entry.starts_with(CANCEL_THEN) => {
+                    let connection: &mut Conn = sql;
+                    let _ = connection.query_drop("do sleep(0.2)").now_or_never();
+                    connection.query_drop(&entry[CANCEL_THEN.len()..]).await
+                }
                 EXPECT_ONE_ROW if sql.affected_rows() == 1 => Ok(()),
                 EXPECT_ONE_ROW => return Ok(Vote::no("no row has changed")),
                 statement => sql.query_drop(statement).await,

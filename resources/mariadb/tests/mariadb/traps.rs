@@ -1,17 +1,18 @@
 //! Shows how naive code loses commits on MariaDB, and that this library does not.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures::future::join;
 use tokio::sync::Barrier;
 use unanimo_mariadb::mysql_async::prelude::Queryable as _;
 use unanimo_mariadb::mysql_async::{self, Conn, Pool};
-use unanimo_mariadb::{BoxError, MariaDb, Sql, Vote};
+use unanimo_mariadb::{BoxError, MariaDb, Reservation, Sql, Vote};
 use unanimo_participant::{Bytes, Preparation, ResourceError, ResourceManager};
 
 use crate::support::{
-    CANCEL, EXPECT_ONE_ROW, Script, TIMEOUT, Transparent, World, abort, commit, connect_with_retry,
-    connect_xa, no, take_lamp, transaction, vote, yes,
+    CANCEL, CANCEL_THEN, EXPECT_ONE_ROW, Script, Scripts, TIMEOUT, Transparent, World, abort, commit,
+    connect_with_retry, connect_xa, no, take_lamp, transaction, vote, yes,
 };
 
 const TAKE: &str = "update stock set free = free - 1 where item = 'lamp'";
@@ -255,15 +256,18 @@ async fn a_snapshot_isolation_conflict_is_a_retryable_no() {
 #[tokio::test]
 async fn a_cancelled_statement_is_no_yes_and_its_connection_is_not_reused() {
     async fn check(world: &World, manager: impl ResourceManager) {
-        let scripts: [&[&str]; 3] = [
+        let scripts: [&[&str]; 5] = [
+            &[TAKE, &format!("{CANCEL_THEN}do 1")],
+            &[TAKE, &format!("{CANCEL_THEN}do missing")],
             &[TAKE, CANCEL],
             &[TAKE, CANCEL, "do 1"],
             &["do 1", CANCEL, EXPECT_ONE_ROW],
         ];
         for (number, script) in (1..).step_by(2).zip(scripts) {
-            let voted = manager
-                .prepare(transaction(number), Script::new(script).bytes())
-                .await;
+            let mut operation = Script::new(script);
+            // The server may have committed the reservation before the library reads the wrong reply.
+            operation.cancel = vec!["update stock set free = free + 1 where item = 'lamp'".to_owned()];
+            let voted = manager.prepare(transaction(number), operation.bytes()).await;
             let voted = match voted {
                 Ok(Preparation::Yes { redo }) => manager.vote(transaction(number), redo).await,
                 refused => refused,
@@ -273,12 +277,54 @@ async fn a_cancelled_statement_is_no_yes_and_its_connection_is_not_reused() {
             let redo = yes(&manager, number + 1, Script::new(&[TAKE, EXPECT_ONE_ROW]).bytes()).await;
             commit(&manager, number + 1, redo).await;
         }
-        assert_eq!(world.lamps().await, (17, 0));
+        assert_eq!(world.lamps().await, (15, 0));
     }
     let reserving = World::new("cancelled_reserve").await;
     check(&reserving, reserving.reserving().await).await;
     let xa = World::new("cancelled_xa").await;
     check(&xa, xa.xa().await).await;
+}
+
+#[tokio::test]
+async fn a_lagging_confirm_is_applied_once_and_its_connection_is_not_reused() {
+    /// Runs scripts, and leaves the replies lagging once after it is armed.
+    struct LaggingOnce(Arc<AtomicBool>);
+
+    impl Reservation for LaggingOnce {
+        type Operation = Script;
+
+        async fn reserve(&self, sql: &mut Sql, script: &Script) -> Result<Vote, BoxError> {
+            Scripts.reserve(sql, script).await
+        }
+
+        async fn confirm(&self, sql: &mut Sql, script: &Script) -> Result<(), BoxError> {
+            let mut script = script.clone();
+            if self.0.swap(false, Ordering::Relaxed) {
+                script.confirm.push(format!("{CANCEL_THEN}do 1"));
+            }
+            Scripts.confirm(sql, &script).await
+        }
+
+        async fn cancel(&self, sql: &mut Sql, script: &Script) -> Result<(), BoxError> {
+            Scripts.cancel(sql, script).await
+        }
+    }
+
+    let world = World::new("cancelled_confirm").await;
+    let mut options = world.options();
+    options.finishing_connections = 1;
+    let is_armed = Arc::new(AtomicBool::new(false));
+    let database = connect_with_retry(|| MariaDb::connect_with(options.clone())).await;
+    let manager = database.reservation(LaggingOnce(Arc::clone(&is_armed)));
+    // The first round prepares the library's statements, and the second lags.
+    for (number, lags) in [(1, false), (3, true)] {
+        let redo = yes(&manager, number, take_lamp()).await;
+        is_armed.store(lags, Ordering::Relaxed);
+        commit(&manager, number, redo).await;
+        let redo = yes(&manager, number + 1, take_lamp()).await;
+        abort(&manager, number + 1, Some(redo)).await;
+    }
+    assert_eq!(world.lamps().await, (18, 2));
 }
 
 #[tokio::test]
