@@ -33,6 +33,9 @@ const ABORT_TIMEOUT: Duration = Duration::from_secs(5);
 /// participant that has joined, so [`commit`](Self::commit) knows the members. Their work is not visible to others before the
 /// commit.
 ///
+/// A call that fails or is cancelled may have joined some of its operations, and a retry would join them again. Unless the service
+/// guarantees otherwise, abort and begin a new transaction.
+///
 /// Participants release work that is not committed by the deadline. A transaction that is dropped without commit or abort is aborted in the
 /// background, on a best-effort basis: with a single abort call, and only if it is dropped inside a tokio runtime.
 pub struct InteractiveTransaction {

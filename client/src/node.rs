@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _};
 use tokio::runtime::{self, Handle};
+use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
@@ -23,9 +24,6 @@ use unanimo_trace::Span;
 
 use crate::preference::Preference;
 
-/// Maximum number of tokio runtimes that each keep a connection to the node. If more runtimes call it, connections are evicted and reopened
-/// repeatedly.
-const MAX_RUNTIMES: usize = 8;
 /// Minimum age of a connection before it may be replaced, and minimum time between attempts to replace it. Prevents a reconnect storm.
 const REPLACEMENT_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a replacement may take to connect and to answer a health check.
@@ -42,10 +40,31 @@ pub(crate) struct Node {
     /// `None` if the connector cannot be shared. The node then has a single connection, which belongs to the runtime in which the client
     /// was created.
     connector: Option<Arc<dyn Connector>>,
-    /// Oldest first.
-    connections: Mutex<Vec<(runtime::Id, Arc<Connection>)>>,
+    connections: Mutex<Vec<(Owner, Arc<Connection>)>>,
     /// Whether the node has accepted a call of this client since it last denied permission for one.
     has_accepted: AtomicBool,
+}
+
+/// The runtime that drives a connection.
+struct Owner {
+    id: runtime::Id,
+    /// A task of the runtime holds the sender, so the channel closes when the runtime ends.
+    alive: watch::Receiver<()>,
+}
+
+impl Owner {
+    fn new(runtime: &Handle) -> Self {
+        let (sender, alive) = watch::channel(());
+        runtime.spawn(async move { sender.closed().await });
+        Self {
+            id: runtime.id(),
+            alive,
+        }
+    }
+
+    fn has_ended(&self) -> bool {
+        self.alive.has_changed().is_err()
+    }
 }
 
 /// Client of one node, which adds the cluster's identity to each call once it is known.
@@ -78,7 +97,7 @@ impl Node {
                 preference.clone(),
                 identity.clone(),
             );
-            connections.push((runtime.id(), Arc::new(connection)));
+            connections.push((Owner::new(&runtime), Arc::new(connection)));
         }
         Ok(Self {
             address: address.to_owned(),
@@ -114,7 +133,7 @@ impl Node {
         connections.retain(|(_, connection)| connection.renewals == renewals);
         let own = connections
             .iter()
-            .find(|(id, _)| *id == runtime.id() || self.connector.is_none());
+            .find(|(owner, _)| owner.id == runtime.id() || self.connector.is_none());
         if let Some((_, connection)) = own {
             return Ok(Arc::clone(connection));
         }
@@ -128,10 +147,8 @@ impl Node {
             self.preference.clone(),
             self.identity.clone(),
         ));
-        if connections.len() == MAX_RUNTIMES {
-            connections.remove(0);
-        }
-        connections.push((runtime.id(), Arc::clone(&connection)));
+        connections.retain(|(owner, _)| !owner.has_ended());
+        connections.push((Owner::new(&runtime), Arc::clone(&connection)));
         Ok(connection)
     }
 
@@ -287,4 +304,40 @@ pub(crate) fn request_with_deadline<M>(message: M, until: Instant) -> Request<M>
 /// The error for a reply that belongs to another call. It leaves the outcome unknown.
 fn mismatched_reply() -> Status {
     Status::internal("malformed reply: it belongs to another call")
+}
+
+#[cfg(test)]
+mod tests {
+    use unanimo_proto::identity::Caller;
+    use unanimo_proto::transport::TcpConnector;
+
+    use super::*;
+
+    #[test]
+    fn each_runtime_keeps_its_connection_until_it_ends() {
+        let address = "127.0.0.1:9";
+        let shared = (
+            Preference::new([address.to_owned()].into()),
+            IdentityHeader::of(Caller::Cluster),
+        );
+        let node = Node::new(address, TcpConnector::shared().as_ref(), shared).unwrap();
+        let new_runtime = || {
+            runtime::Builder::new_current_thread()
+                .enable_all()
+                .build()
+                .unwrap()
+        };
+        let connection = |runtime: &runtime::Runtime| {
+            let _entered = runtime.enter();
+            node.connection().unwrap()
+        };
+        let runtimes: Vec<_> = std::iter::repeat_with(new_runtime).take(16).collect();
+        let connections: Vec<_> = runtimes.iter().map(connection).collect();
+        for (runtime, first) in runtimes.iter().zip(&connections) {
+            assert!(Arc::ptr_eq(&connection(runtime), first));
+        }
+        drop(runtimes);
+        connection(&new_runtime());
+        assert_eq!(node.connections.lock().unwrap().len(), 1);
+    }
 }
