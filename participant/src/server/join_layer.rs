@@ -11,7 +11,7 @@ use tonic::Status;
 use tonic::server::NamedService;
 use tower::{Layer, Service};
 use unanimo_proto::{
-    BRANCH_KEY, BadContext, BranchState, CONTEXT_KEY, Context, ErrorReason, HOLD_KEY, refusal,
+    BRANCH_KEY, BadContext, BranchReport, BranchState, CONTEXT_KEY, Context, ErrorReason, HOLD_KEY, refusal,
     whole_milliseconds,
 };
 use unanimo_trace::{Span, TraceContext};
@@ -23,6 +23,9 @@ use crate::{Bytes, JoinError, Participant, TransactionId};
 /// It reads the transaction's context from the metadata of a call, and puts an [`Enlistment`] into the request. The reply's metadata, also
 /// that of an error, reports the state of the branch. A call without a context passes unchanged. If the context is malformed, expired or
 /// from another cluster, the layer counts the call and refuses it before the method runs.
+///
+/// A method must not pass its request's metadata to another service: the client would not learn that this service has joined, and would
+/// commit without it.
 ///
 /// ```
 /// use unanimo_participant::{Bytes, Enlistment, JoinLayer, Participant};
@@ -112,14 +115,42 @@ where
         let answered = span.enter(|| self.inner.call(request));
         let reporting = async move {
             let mut response = answered.await?;
-            let report = enlistment.close();
-            response.headers_mut().insert(BRANCH_KEY, report);
+            add_report(response.headers_mut(), enlistment.close());
             if let Some(hold) = enlistment.hold_ms() {
                 response.headers_mut().insert(HOLD_KEY, hold.into());
             }
             Ok::<_, S::Error>(response)
         };
         span.scope(reporting).boxed()
+    }
+}
+
+/// Adds a report to a reply, which may have one of an inner layer, or of a service to which the method has forwarded the call.
+///
+/// A report of work is never dropped, because the client would commit without that participant. If two remain, the client aborts.
+fn add_report(headers: &mut HeaderMap, mut own: BranchReport) {
+    let parse = |value: &HeaderValue| BranchReport::from_wire(value.to_str().ok()?).ok();
+    let mut reports = Vec::new();
+    for inner in headers.get_all(BRANCH_KEY).iter().filter_map(parse) {
+        if (&inner.cluster, inner.transaction) != (&own.cluster, own.transaction) {
+            // The method has run a transaction of its own.
+            continue;
+        }
+        if (&inner.participant, inner.generation) == (&own.participant, own.generation) {
+            own.state = own.state.max(inner.state);
+        } else if inner.state != BranchState::Untouched {
+            reports.push(inner);
+        }
+    }
+    if reports.is_empty() || own.state != BranchState::Untouched {
+        reports.push(own);
+    }
+    headers.remove(BRANCH_KEY);
+    for report in reports {
+        match HeaderValue::from_str(&report.to_wire()) {
+            Ok(value) => _ = headers.append(BRANCH_KEY, value),
+            Err(error) => unreachable!("names, numbers and hexadecimal digits are ASCII: {error}"),
+        }
     }
 }
 
@@ -263,7 +294,7 @@ impl Enlistment {
     }
 
     /// Refuses further operations, and reports the state of the branch.
-    fn close(&self) -> HeaderValue {
+    fn close(&self) -> BranchReport {
         let mut progress = self.lock();
         progress.closed = true;
         let state = if progress.in_flight == 0 {
@@ -271,14 +302,56 @@ impl Enlistment {
         } else {
             BranchState::Refused
         };
-        let report = self.call.participant.report(self.transaction(), state);
-        match HeaderValue::from_str(&report.to_wire()) {
-            Ok(value) => value,
-            Err(error) => unreachable!("names, numbers and hexadecimal digits are ASCII: {error}"),
-        }
+        self.call.participant.report(self.transaction(), state)
     }
 
     fn lock(&self) -> MutexGuard<'_, JoinProgress> {
         self.call.progress.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use unanimo_core::{Generation, Timestamp};
+
+    use super::*;
+
+    fn report(participant: &str, transaction: u128, state: BranchState) -> BranchReport {
+        BranchReport {
+            cluster: "test".parse().unwrap(),
+            transaction: TransactionId::new(Timestamp::from_unix_ms(1), transaction),
+            participant: participant.parse().unwrap(),
+            generation: Generation(1),
+            state,
+        }
+    }
+
+    #[test]
+    fn a_reply_reports_each_participant_with_work_once() {
+        use BranchState::{Joined, Refused, Untouched};
+        let own = |state| report("own", 1, state);
+        let other = |state| report("other", 1, state);
+        for (inner, state, expected) in [
+            (other(Joined), Untouched, vec![other(Joined)]),
+            (other(Joined), Joined, vec![other(Joined), own(Joined)]),
+            (other(Untouched), Joined, vec![own(Joined)]),
+            (other(Untouched), Untouched, vec![own(Untouched)]),
+            (own(Joined), Joined, vec![own(Joined)]),
+            (own(Refused), Joined, vec![own(Refused)]),
+            (report("other", 2, Joined), Joined, vec![own(Joined)]),
+        ] {
+            let mut headers = HeaderMap::new();
+            headers.insert(BRANCH_KEY, inner.to_wire().parse().unwrap());
+            add_report(&mut headers, own(state));
+            let reports: Vec<_> = headers
+                .get_all(BRANCH_KEY)
+                .iter()
+                .map(|value| value.to_str().unwrap())
+                .collect();
+            assert_eq!(
+                reports,
+                expected.iter().map(BranchReport::to_wire).collect::<Vec<_>>()
+            );
+        }
     }
 }

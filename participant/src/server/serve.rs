@@ -57,7 +57,8 @@ impl Participant {
     }
 
     /// [`serve`](Self::serve) with the service's own methods. If the service and the participant both have a method, such as that of gRPC
-    /// health, the service's method takes precedence.
+    /// health, the service's method takes precedence. A stream that its caller keeps open outlives this call, and keeps the data folder
+    /// locked: end such streams when the participant has [stopped](Self::stopped).
     ///
     /// ```no_run
     /// # use tonic_health::pb::health_server::{Health, HealthServer};
@@ -144,7 +145,7 @@ impl Participant {
         let closed = match ended {
             Some(ended) => ended,
             // Pending calls are answered while the participant stops. A peer that keeps its connection open
-            // after that, such as a health watcher, is cut off.
+            // after that, such as a health watcher, is not waited for.
             None => tokio::select! {
                 closed = &mut server => closed,
                 () = self.stop_and_linger(calls) => Ok(()),
@@ -191,7 +192,7 @@ impl Participant {
     async fn stop_and_linger(&self, calls: TaskTracker) {
         self.shutdown().await;
         calls.close();
-        // Methods that run longer, such as streams that their callers keep open, are cut off.
+        // Methods that run longer, such as streams that their callers keep open, are not waited for.
         let _ = timeout(self.shutdown_patience(), calls.wait()).await;
         tokio::time::sleep(CLOSE_GRACE_PERIOD).await;
     }

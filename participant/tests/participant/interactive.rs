@@ -98,6 +98,21 @@ async fn a_reply_reports_the_joined_branch() {
 }
 
 #[tokio::test]
+async fn an_outer_layer_keeps_the_report_of_an_inner_one() {
+    let world = World::new();
+    let (participant, _) = world.start().await;
+    let tx = begin(&world).await;
+    let nested = JoinLayer::new(&participant).layer(service(&participant));
+    tx.layer()
+        .layer(nested)
+        .oneshot(Request::new("yes"))
+        .await
+        .unwrap();
+    assert_eq!(tx.participants(), ["stock".parse().unwrap()].into());
+    assert_eq!(tx.doom(), None);
+}
+
+#[tokio::test]
 async fn a_transaction_without_members_is_not_committed() {
     let world = World::new();
     let error = begin(&world).await.commit(TIMEOUT).await.unwrap_err();
