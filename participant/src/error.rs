@@ -169,7 +169,7 @@ pub enum StopReason {
         source: Arc<dyn Error + Send + Sync>,
     },
     /// A bug: an assertion of this crate failed in a state change of a branch, or in a background task. The process must exit and restart:
-    /// the journal is correct, but the state in memory may not be.
+    /// the journal is correct, but the state in memory may not be. Also reported if the runtime that runs a shutdown ends before it.
     Broken,
     /// The cluster has seen a later position of this participant than its journal contains. Either the participant runs from an old copy of
     /// its data, or another process runs in its place (R11). A restart does not help. The message has the address that the cluster knows.
@@ -197,7 +197,9 @@ impl fmt::Display for StopReason {
             Self::ResourceManagerFailed { source } => {
                 write!(f, "its resource manager failed: {}", error_chain(&**source))
             }
-            Self::Broken => f.write_str("an internal assertion failed"),
+            Self::Broken => {
+                f.write_str("an internal assertion failed, or a runtime ended during the shutdown")
+            }
             Self::Outdated { message } => {
                 write!(
                     f,

@@ -106,11 +106,9 @@ impl Lifecycle {
             return Err(Refusal::Unrestored);
         }
         match &*self.state.borrow() {
-            ParticipantState::Draining => Err(Refusal::ShuttingDown),
-            ParticipantState::Recovering
-            | ParticipantState::Serving
-            | ParticipantState::Stopping
-            | ParticipantState::Stopped(_) => Ok(()),
+            // A call that was admitted before the shutdown may arrive here after the shutdown has aborted all joined work.
+            ParticipantState::Draining | ParticipantState::Stopping => Err(Refusal::ShuttingDown),
+            ParticipantState::Recovering | ParticipantState::Serving | ParticipantState::Stopped(_) => Ok(()),
         }
     }
 
@@ -266,6 +264,17 @@ impl Drop for StartGuard {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn no_operation_is_admitted_during_a_shutdown() {
+        let lifecycle = Lifecycle::new();
+        lifecycle.serve();
+        lifecycle.admit_operation().unwrap();
+        lifecycle.drain();
+        assert!(lifecycle.admit_operation().is_err());
+        lifecycle.begin_shutdown();
+        assert!(lifecycle.admit_operation().is_err());
+    }
 
     #[tokio::test]
     async fn a_watched_task_stops_the_participant_only_if_it_panics() {

@@ -59,9 +59,13 @@ impl Participant {
         };
         let (sender, answer) = oneshot::channel();
         let input = BranchInput::Join(request);
-        inner
-            .branches
-            .step(context.transaction, input, Requester::Join(sender));
+        {
+            // The call of the resource manager and the deadline timer must outlive the caller's runtime.
+            let _runtime = inner.runtime.enter();
+            inner
+                .branches
+                .step(context.transaction, input, Requester::Join(sender));
+        }
         // The branch's deadline timer guarantees an answer.
         match answer.await {
             Ok(Ok(JoinAnswer::Joined)) => Ok(()),

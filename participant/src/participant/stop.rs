@@ -3,13 +3,14 @@
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
+use tokio::runtime::Handle;
 use tokio::time::{Instant, timeout, timeout_at};
 use unanimo_journal::RunningWriter;
 
 use super::{Inner, Participant};
 use crate::StopReason;
 use crate::blocking::run_blocking;
-use crate::lifecycle::spawn_watched;
+use crate::lifecycle::watched;
 
 impl Participant {
     /// Resolves when the participant has stopped, with the reason. Unless that is [`StopReason::Shutdown`], the process should
@@ -79,18 +80,26 @@ impl Participant {
             .unwrap_or_else(PoisonError::into_inner)
             .take();
         if let Some(writers) = writers {
-            let inner = Arc::clone(inner);
-            tokio::spawn(async move {
-                let ending = Arc::clone(&inner);
-                // Callers of `shutdown` are released even after a panic, which the lifecycle records as its stop reason.
-                let _ = spawn_watched(&inner.lifecycle, async move { ending.end(writers).await }).await;
-                inner.ended.send_replace(true);
-            });
+            let guard = ShutdownGuard(Arc::clone(inner));
+            // A signal handler may have no runtime.
+            let runtime = Handle::try_current().unwrap_or_else(|_| inner.runtime.clone());
+            runtime.spawn(async move { watched(&guard.0.lifecycle, guard.0.end(writers)).await });
         }
     }
 
     pub(crate) fn shutdown_patience(&self) -> Duration {
         self.inner.options.shutdown_patience
+    }
+}
+
+/// Drop guard of the shutdown's task: stops the participant and releases the callers, even after a panic or the end of the task's runtime.
+struct ShutdownGuard(Arc<Inner>);
+
+impl Drop for ShutdownGuard {
+    fn drop(&mut self) {
+        // Has no effect after a complete shutdown, because the first reason wins.
+        self.0.lifecycle.stop(StopReason::Broken);
+        self.0.ended.send_replace(true);
     }
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures::FutureExt as _;
 use unanimo_core::{RequestHash, TransactionId, Vote};
 use unanimo_journal::Disk as _;
-use unanimo_participant::{BadContext, Bytes, Context, JoinError, Participant};
+use unanimo_participant::{BadContext, Bytes, Context, JoinError, Participant, StopReason};
 use unanimo_proto::transport::Clock as _;
 use unanimo_proto::{ErrorReason, PrepareMessage, v1};
 
@@ -309,6 +309,73 @@ async fn a_message_with_a_future_id_leaves_no_state() {
     wire.watermark = TransactionId::new(world.clock.now().after(day + day / 2), 0).to_string();
     peer.abort_wire(wire).await.unwrap();
     assert_eq!(peer.prepare(tx, "yes").await.unwrap().vote, Vote::Yes);
+}
+
+#[tokio::test]
+async fn work_joined_in_a_runtime_that_has_ended_is_aborted_at_its_deadline() {
+    let world = World::new();
+    let (participant, _peer) = world.start().await;
+    let (caller, context) = (
+        participant.clone(),
+        context(&world, transaction(1), Duration::from_secs(3600)),
+    );
+    in_plain_thread(move || {
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()
+            .unwrap();
+        runtime
+            .block_on(caller.join(&context, Bytes::from("yes")))
+            .unwrap();
+    })
+    .await;
+    assert_eq!(world.recorder.holds(), [transaction(1)]);
+    tokio::time::pause();
+    tokio::time::sleep(Duration::from_secs(3600)).await;
+    eventually("the holds are released", || world.recorder.holds().is_empty()).await;
+}
+
+#[tokio::test]
+async fn join_and_shutdown_need_no_runtime() {
+    let world = World::new();
+    let (participant, _peer) = world.start().await;
+    let (caller, context) = (
+        participant.clone(),
+        context(&world, transaction(1), Duration::from_secs(60)),
+    );
+    in_plain_thread(move || {
+        // The first poll starts the work.
+        caller.join(&context, Bytes::from("yes")).now_or_never();
+        caller.shutdown().now_or_never();
+    })
+    .await;
+    assert!(matches!(participant.stopped().await, StopReason::Shutdown));
+    assert_eq!(world.recorder.count(Call::Abort, transaction(1)), 1);
+    assert_eq!(world.recorder.holds(), []);
+}
+
+#[tokio::test]
+async fn a_shutdown_ends_although_its_runtime_is_dropped() {
+    let world = World::new();
+    let (participant, _peer) = world.start().await;
+    let caller = participant.clone();
+    in_plain_thread(move || {
+        let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+        let _entered = runtime.enter();
+        caller.shutdown().now_or_never();
+    })
+    .await;
+    let ended = participant.shutdown();
+    tokio::time::timeout(Duration::from_secs(60), ended)
+        .await
+        .unwrap();
+    assert!(matches!(participant.stopped().await, StopReason::Broken));
+}
+
+/// Runs a function in a thread that belongs to no runtime.
+async fn in_plain_thread(function: impl FnOnce() + Send + 'static) {
+    let joining = tokio::task::spawn_blocking(|| std::thread::spawn(function).join());
+    joining.await.unwrap().unwrap();
 }
 
 #[test]
