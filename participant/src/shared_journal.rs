@@ -80,6 +80,7 @@ pub trait SharedJournal: Send + Sync + 'static {
     }
 
     /// Makes all earlier commits durable, and returns a position that covers them: any copy of the data at that position has these commits.
+    /// The participant repeats a commit that it began in another generation than the returned one.
     fn sync(&self) -> JournalFuture<'_, Witness>;
 
     /// Transactions below this one are closed: nothing more is promised under their ids, and their outcomes may be forgotten (R7).

@@ -69,8 +69,8 @@ impl FinishedBranches {
             let committed = self.branches.mark_stored(&transactions);
             self.ended.add(&committed);
             if self.calls.shared().is_some() {
-                // With a shared journal, the resource manager may forget these commits without waiting for the next registration: the
-                // cluster refuses any copy of the database that has the promise but lacks the commit's mark.
+                // With a shared journal, the resource manager may forget these commits without waiting for the next registration: their
+                // marks stay until they are closed.
                 self.ended.confirm(self.ended.end());
             }
         }

@@ -11,6 +11,7 @@ use std::collections::btree_map;
 use std::ops::ControlFlow;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use bytes::Bytes;
 use futures::FutureExt as _;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
@@ -185,6 +186,11 @@ impl Branches {
                 self.dispatcher.spawn(&self.shards, transaction, call);
             }
         }
+    }
+
+    /// Commits a branch of a shared journal again, whose redo is always empty.
+    pub(super) fn repeat_commit(self: &Arc<Self>, transaction: TransactionId) {
+        self.call(transaction, self.effects.commit_call(transaction, Bytes::new()));
     }
 
     fn finish_call(self: &Arc<Self>, transaction: TransactionId, input: Option<BranchInput>) {

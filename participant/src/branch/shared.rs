@@ -159,6 +159,7 @@ impl SharedBranches {
         let shared = &*self.shared;
         let mut backoff = Backoff::new(POLL_INTERVAL, MAX_POLL_BACKOFF);
         loop {
+            let generation = shared.generation();
             match self.calls.find(shared, transaction).await? {
                 JournaledBranch::Held { by } => {
                     let is_own = by.is_none();
@@ -181,7 +182,11 @@ impl SharedBranches {
                 JournaledBranch::Committed { request_hash } => {
                     if let BranchInput::Commit { request_hash: asked } = input {
                         // The committing process may have died before it synced the commit.
-                        self.calls.sync().await?;
+                        if self.calls.sync_shared(shared).await? != generation {
+                            // The database server has changed since the lookup.
+                            self.supervisor.wait(POLL_INTERVAL).await?;
+                            continue;
+                        }
                         // Answered here and not by the branch, because this process may be running the operation again.
                         if *asked == request_hash {
                             return Some(Some(PeerAnswer::Acknowledged));

@@ -10,7 +10,7 @@ use super::dependencies::Dependencies;
 use super::entry::Requester;
 use super::registry::Branches;
 use crate::lifecycle::Lifecycle;
-use crate::resource_manager::{PendingSync, ResourceCalls};
+use crate::resource_manager::{PendingCommit, PendingSync, ResourceCalls};
 
 pub(crate) struct CommitSyncer {
     branches: Arc<Branches>,
@@ -55,8 +55,8 @@ impl CommitSyncer {
         }
     }
 
-    /// Syncs all commits of the resource manager so far, and steps their branches. On return all of them have been stepped,
-    /// unless the participant stops.
+    /// Syncs all commits of the resource manager so far, and steps their branches. On return all of them have been stepped or
+    /// are being committed again, unless the participant stops.
     pub(crate) async fn sync(&self) {
         let _turn = self.pending.begin_sync().await;
         // A forced write that has failed must not be repeated, because it could report success without the lost data (R10).
@@ -64,13 +64,25 @@ impl CommitSyncer {
             return;
         }
         // The batch is taken first, because `sync` does not cover later commits.
-        let transactions = self.pending.take();
-        if transactions.is_empty() || self.calls.sync().await.is_none() {
+        let commits = self.pending.take();
+        if commits.is_empty() {
             return;
         }
-        for transaction in transactions {
-            self.branches
-                .step(transaction, BranchInput::Applied, Requester::Internal);
+        let Some(synced) = self.calls.sync().await else {
+            return;
+        };
+        for PendingCommit {
+            transaction,
+            generation,
+        } in commits
+        {
+            match generation == synced {
+                true => self
+                    .branches
+                    .step(transaction, BranchInput::Applied, Requester::Internal),
+                // The database server has changed since the commit, and a promoted standby may still have the promise.
+                false => self.branches.repeat_commit(transaction),
+            }
         }
     }
 }

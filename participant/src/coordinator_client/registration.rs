@@ -194,6 +194,7 @@ impl Registrar {
         let address = self.options.address.parse::<Address>();
         let is_unspecified = address.is_ok_and(|address| address.is_unspecified());
         let mut other_cluster_backoff = Backoff::new(INITIAL_BACKOFF, pause);
+        let mut ended_before = self.ended.end();
         loop {
             tokio::select! {
                 () = self.lifecycle.stopping() => return,
@@ -248,7 +249,8 @@ impl Registrar {
                     self.identity.set(identity);
                     other_cluster_backoff.reset();
                 }
-                Ok(_) => self.ended.confirm(ended),
+                // Lags by one round, because a resource manager needs the marks of recent commits to detect a failover that lost them.
+                Ok(_) => self.ended.confirm(std::mem::replace(&mut ended_before, ended)),
                 // The registration stays valid, and the error does not prove a replacement.
                 Err(error) => {
                     tracing::debug!(participant = %self.options.name, %error, "registration check failed; retrying");

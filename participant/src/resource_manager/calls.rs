@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use unanimo_core::{Operation, Resolution, TransactionId, error_chain};
+use unanimo_core::{Generation, Operation, Resolution, TransactionId, error_chain};
 
 pub(crate) use self::shared::{JournaledBranch, POLL_INTERVAL};
 use super::any_resource_manager::AnyResourceManager;
@@ -20,7 +20,12 @@ use super::stuck::{Release, StuckBranches, StuckCall};
 use super::supervisor::{CallFailure, CallSupervisor, truncated};
 use crate::lifecycle::Lifecycle;
 use crate::resource_error::OtherHolder;
+use crate::shared_journal::UNREGISTERED;
 use crate::{Durable, Preparation, ResourceError, Settlement};
+
+/// Follows the error of a missing promise, if the shared journal may have forgotten its commit (R7).
+const MAY_BE_COMMITTED: &str = "the transaction is closed, so another process may have committed it and deleted its mark: check the \
+                                service's data before you apply it by hand";
 
 /// Makes the calls to the resource manager. Once the participant has stopped, the users of this type cancel running calls by dropping them.
 pub(crate) struct ResourceCalls {
@@ -213,14 +218,19 @@ impl ResourceCalls {
         })
     }
 
-    /// Calls `sync` until it succeeds. None if the participant stops.
-    pub(crate) async fn sync(&self) -> Option<()> {
+    /// The current generation of the shared journal. None with a data folder.
+    pub(crate) fn generation(&self) -> Option<Generation> {
+        self.shared.as_ref().map(|shared| shared.generation())
+    }
+
+    /// Calls `sync` until it succeeds, and returns the [generation](Self::generation) whose commits it covers. None if the participant
+    /// stops.
+    pub(crate) async fn sync(&self) -> Option<Option<Generation>> {
         if let Some(shared) = &self.shared {
-            return self.sync_shared(shared).await;
+            return self.sync_shared(shared).await.map(Some);
         }
-        self.supervisor
-            .retry_until_done("sync", || self.manager.sync())
-            .await
+        let syncing = self.supervisor.retry_until_done("sync", || self.manager.sync());
+        syncing.await.map(|()| None)
     }
 
     /// Calls `abort` until it succeeds. None if the participant stops, or if an operator has applied the decision.
@@ -332,7 +342,14 @@ impl ResourceCalls {
                 self.stuck.record_failed_attempt(transaction, what, error);
                 self.supervisor.wait(pause).await.ok_or(Interruption::Stopping)
             }
-            CallFailure::PromiseLost(error) => self.wait_for_operator(transaction, what, error).await,
+            CallFailure::PromiseLost(error) => {
+                let closed = self.shared.as_ref().and_then(|shared| shared.closed());
+                let error = match what == StuckCall::Commit && Some(transaction) < closed {
+                    true => format!("{error}; {MAY_BE_COMMITTED}"),
+                    false => error,
+                };
+                self.wait_for_operator(transaction, what, error).await
+            }
             CallFailure::Failed(failure) => {
                 let error = error_chain(&*failure);
                 if self.has_lost_promise(transaction, redo).await {
@@ -400,12 +417,16 @@ impl ResourceCalls {
             match what {
                 StuckCall::Abort => self.manager.abort(transaction, Some(redo)).await,
                 StuckCall::Commit | StuckCall::Restore => {
+                    let generation = self.generation();
                     match (self.manager.commit(transaction, redo).await?, &self.shared) {
-                        (_, Some(shared)) => shared
-                            .journal
-                            .sync()
-                            .await
-                            .map(|witness| shared.note_synced(witness)),
+                        (_, Some(shared)) => {
+                            let witness = shared.journal.sync().await?;
+                            shared.note_synced(witness);
+                            match generation == Some(witness.generation) {
+                                true => Ok(()),
+                                false => Err(ResourceError::unavailable(UNREGISTERED)),
+                            }
+                        }
                         (Durable::Already, None) => Ok(()),
                         (Durable::AfterSync, None) => self.manager.sync().await,
                     }

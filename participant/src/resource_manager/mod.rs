@@ -16,7 +16,7 @@ pub(crate) use any_resource_manager::AnyResourceManager;
 pub use api::{Durable, LockHolder, Preparation, ResourceManager, Settlement};
 pub(crate) use calls::{JournaledBranch, POLL_INTERVAL, ResourceCalls};
 pub(crate) use ended_transactions::EndedTransactions;
-pub(crate) use pending_sync::PendingSync;
+pub(crate) use pending_sync::{PendingCommit, PendingSync};
 pub(crate) use restore::HoldRestorer;
 pub(crate) use shared_calls::SharedCalls;
 pub use stuck::{NotSetAside, SettleError, StuckBranch, StuckCall};

@@ -3,14 +3,22 @@
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::Notify;
-use unanimo_core::TransactionId;
+use unanimo_core::{Generation, TransactionId};
 
 /// Number of commits that ends the linger.
 const FULL_BATCH: usize = 256;
 
+/// A commit that awaits a `sync`.
+#[derive(Clone, Copy)]
+pub(crate) struct PendingCommit {
+    pub(crate) transaction: TransactionId,
+    /// The generation of the shared journal before the commit. None with a data folder.
+    pub(crate) generation: Option<Generation>,
+}
+
 /// Branches whose commit awaits the resource manager's `sync`.
 pub(crate) struct PendingSync {
-    transactions: Mutex<Vec<TransactionId>>,
+    commits: Mutex<Vec<PendingCommit>>,
     /// Batch size at which the linger ends.
     full_batch: usize,
     /// Notified by the first commit of a batch, and by the commit that fills it.
@@ -23,25 +31,25 @@ impl PendingSync {
     /// linger ends.
     pub(crate) fn new(in_flight: usize) -> Self {
         Self {
-            transactions: Mutex::default(),
+            commits: Mutex::default(),
             full_batch: FULL_BATCH.min(in_flight / 2).max(1),
             more: Notify::new(),
             syncing: tokio::sync::Mutex::default(),
         }
     }
 
-    pub(crate) fn add(&self, transaction: TransactionId) {
-        let mut transactions = self.lock();
-        transactions.push(transaction);
-        let count = transactions.len();
-        drop(transactions);
+    pub(crate) fn add(&self, commit: PendingCommit) {
+        let mut commits = self.lock();
+        commits.push(commit);
+        let count = commits.len();
+        drop(commits);
         if count == 1 || count == self.full_batch {
             self.more.notify_one();
         }
     }
 
     /// Takes the pending commits.
-    pub(crate) fn take(&self) -> Vec<TransactionId> {
+    pub(crate) fn take(&self) -> Vec<PendingCommit> {
         std::mem::take(&mut *self.lock())
     }
 
@@ -66,8 +74,8 @@ impl PendingSync {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Vec<TransactionId>> {
-        self.transactions.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, Vec<PendingCommit>> {
+        self.commits.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -89,7 +97,10 @@ mod tests {
                 // From here on only the notification of a full batch wakes the future.
                 assert!(full_batch.as_mut().now_or_never().is_none());
             }
-            pending.add(TransactionId::new(Timestamp::from_unix_ms(1), number as u128));
+            pending.add(PendingCommit {
+                transaction: TransactionId::new(Timestamp::from_unix_ms(1), number as u128),
+                generation: None,
+            });
         }
         assert!(full_batch.now_or_never().is_some());
         assert_eq!(pending.take().len(), FULL_BATCH);

@@ -29,6 +29,8 @@ struct Journal {
     heartbeats: Arc<AtomicU64>,
     /// Locked while the disk stalls.
     disk: Arc<tokio::sync::Mutex<()>>,
+    /// The generation in which each call of `commit` ran.
+    commits: Arc<Mutex<Vec<Generation>>>,
     /// Number of lookups.
     lookups: Arc<AtomicU64>,
     /// Delays the answer of the next lookup until the sender is dropped.
@@ -70,6 +72,7 @@ impl Journal {
             promises: Arc::default(),
             heartbeats: Arc::default(),
             disk: Arc::default(),
+            commits: Arc::default(),
             lookups: Arc::default(),
             lookup_gate: Arc::default(),
             unreadable: None,
@@ -206,7 +209,10 @@ impl ResourceManager for Journal {
     }
 
     async fn commit(&self, transaction: TransactionId, _: Bytes) -> Result<Durable, ResourceError> {
+        let generation = self.state.lock().unwrap().witness.generation;
+        self.commits.lock().unwrap().push(generation);
         match self.promises.lock().unwrap().get(&transaction) {
+            Some(Lookup::Closed { .. }) => Err(ResourceError::promise_lost("no mark")),
             Some(Lookup::Unprepared { .. }) => Err(ResourceError::promise_lost("rolled back by hand")),
             _ => Ok(Durable::Already),
         }
@@ -448,6 +454,73 @@ async fn a_late_commit_of_a_closed_transaction_is_acknowledged() {
     journal.promises.lock().unwrap().insert(transaction(2), closed);
     peer.commit(transaction(2)).await.unwrap();
     assert_eq!(process.statistics().violations, 0);
+}
+
+/// Another process may have committed the transaction, and deleted its mark.
+#[tokio::test]
+async fn a_missing_promise_of_a_closed_transaction_is_reported_as_possibly_committed() {
+    let coordinator = FakeCoordinator::start();
+    let journal = Journal::new();
+    let (process, peer) = start(&coordinator, journal.clone()).await;
+    let (forgotten, below) = (transaction(2), transaction(3));
+    assert_eq!(peer.prepare(forgotten, "x").await.unwrap().vote, Vote::Yes);
+    journal
+        .promises
+        .lock()
+        .unwrap()
+        .insert(forgotten, Lookup::Closed { below });
+    journal.state.lock().unwrap().closed = Some(below);
+    let heartbeats = || journal.heartbeats.load(Ordering::Relaxed);
+    let before = heartbeats();
+    eventually("the watermark is read", || heartbeats() > before + 1).await;
+    peer.commit(forgotten).await.unwrap_err();
+    let error = &process.stuck_branches()[0].error;
+    assert!(error.contains("another process may have committed it"), "{error}");
+}
+
+/// A promoted standby may have the promise, but not the commit.
+#[tokio::test]
+async fn a_commit_is_repeated_if_the_server_changes_before_its_sync() {
+    let coordinator = FakeCoordinator::start();
+    let journal = Journal::new();
+    let (_process, peer) = start(&coordinator, journal.clone()).await;
+    assert_eq!(peer.prepare(transaction(2), "x").await.unwrap().vote, Vote::Yes);
+    let commits = || journal.commits.lock().unwrap().clone();
+    let stalled = journal.disk.lock().await;
+    let failing_over = async {
+        eventually("the first commit", || !commits().is_empty()).await;
+        journal.state.lock().unwrap().witness.generation = Generation(2);
+        drop(stalled);
+    };
+    let (acknowledged, ()) = tokio::join!(peer.commit(transaction(2)), failing_over);
+    acknowledged.unwrap();
+    assert_eq!(commits().last(), Some(&Generation(2)));
+}
+
+/// Like the commit of this process, that of another process may be missing on a promoted standby.
+#[tokio::test]
+async fn a_commit_of_another_process_is_looked_up_again_if_the_server_changes_before_its_sync() {
+    let coordinator = FakeCoordinator::start();
+    let journal = Journal::new();
+    let (_promising, first) = start(&coordinator, journal.clone()).await;
+    let (_asked, second) = start(&coordinator, journal.clone()).await;
+    let lost = transaction(2);
+    assert_eq!(first.prepare(lost, "x").await.unwrap().vote, Vote::Yes);
+    let committed = Lookup::Committed {
+        request: commit_hash(),
+    };
+    let promised = journal.promises.lock().unwrap().insert(lost, committed).unwrap();
+    let lookups = || journal.lookups.load(Ordering::Relaxed);
+    let (before, stalled) = (lookups(), journal.disk.lock().await);
+    let failing_over = async {
+        eventually("the lookup", || lookups() > before).await;
+        journal.promises.lock().unwrap().insert(lost, promised);
+        journal.state.lock().unwrap().witness.generation = Generation(2);
+        drop(stalled);
+    };
+    let (acknowledged, ()) = tokio::join!(second.commit(lost), failing_over);
+    acknowledged.unwrap();
+    assert_eq!(journal.commits.lock().unwrap().last(), Some(&Generation(2)));
 }
 
 /// The coordinator retries a slow Prepare at another process, and the Commit may overtake it there.

@@ -11,14 +11,14 @@ use unanimo_core::{
 use unanimo_proto::PrepareVote;
 
 use crate::branch::dependencies::Dependencies;
-use crate::branch::entry::{Entry, Requester};
+use crate::branch::entry::{Entry, Requester, ResourceCall};
 use crate::branch::in_doubt::BranchesInDoubt;
 use crate::branch::positions::JournalPositions;
 use crate::error::Refusal;
-use crate::resource_manager::{PendingSync, ResourceCalls};
+use crate::resource_manager::{PendingCommit, PendingSync, ResourceCalls};
 use crate::statistics::Counters;
 use crate::storage::Store;
-use crate::{Durable, StopReason};
+use crate::{Bytes, Durable, StopReason};
 
 pub(super) struct EffectRunner {
     store: Arc<Store>,
@@ -121,18 +121,7 @@ impl EffectRunner {
                     self.count_join(&answer);
                     requester = requester.answer_join(answer);
                 }
-                BranchEffect::Commit { redo } => {
-                    let (calls, pending_sync) = (Arc::clone(&self.calls), Arc::clone(&self.pending_sync));
-                    entry.next_call = Some(Box::pin(async move {
-                        match calls.commit(tx, &redo).await? {
-                            Durable::Already => Some(BranchInput::Applied),
-                            Durable::AfterSync => {
-                                pending_sync.add(tx);
-                                None
-                            }
-                        }
-                    }));
-                }
+                BranchEffect::Commit { redo } => entry.next_call = Some(self.commit_call(tx, redo)),
                 BranchEffect::Abort { redo } => {
                     let calls = Arc::clone(&self.calls);
                     entry.next_call = Some(Box::pin(async move {
@@ -169,6 +158,24 @@ impl EffectRunner {
             entry.call = None;
         }
         Ok(())
+    }
+
+    /// The call that commits a branch. If the commit needs a `sync`, the branch gets its next input from the syncer.
+    pub(super) fn commit_call(&self, transaction: TransactionId, redo: Bytes) -> ResourceCall {
+        let (calls, pending_sync) = (Arc::clone(&self.calls), Arc::clone(&self.pending_sync));
+        Box::pin(async move {
+            let generation = calls.generation();
+            match calls.commit(transaction, &redo).await? {
+                Durable::Already => Some(BranchInput::Applied),
+                Durable::AfterSync => {
+                    pending_sync.add(PendingCommit {
+                        transaction,
+                        generation,
+                    });
+                    None
+                }
+            }
+        })
     }
 
     fn count_join(&self, answer: &JoinAnswer) {

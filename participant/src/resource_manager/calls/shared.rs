@@ -5,8 +5,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use unanimo_core::table::Witness;
 use unanimo_core::{
-    BUSY, BranchInput, Operation, PrepareRequest, Prepared, Record, RequestHash, Resolution, TransactionId,
-    Vote,
+    BUSY, BranchInput, Generation, Operation, PrepareRequest, Prepared, Record, RequestHash, Resolution,
+    TransactionId, Vote,
 };
 use unanimo_proto::PrepareVote;
 use unanimo_proto::storage::{decode_participant_record, encode_participant_record};
@@ -305,9 +305,14 @@ impl ResourceCalls {
             return Some(());
         };
         let settle = || shared.journal.settle(*transaction, *request_hash);
-        self.supervisor.retry_for(*transaction, "settle", settle).await?;
-        // The acknowledgement needs a position that covers the operator's changes.
-        self.sync_shared(shared).await
+        loop {
+            let generation = shared.generation();
+            self.supervisor.retry_for(*transaction, "settle", settle).await?;
+            // The acknowledgement needs a position that covers the operator's changes.
+            if self.sync_shared(shared).await? == generation {
+                return Some(());
+            }
+        }
     }
 
     /// Removes this process from those that share the journal. If that fails, the others remove it later.
@@ -318,14 +323,15 @@ impl ResourceCalls {
         }
     }
 
-    /// Makes all earlier commits durable. None if the participant stops.
-    pub(super) async fn sync_shared(&self, shared: &SharedCalls) -> Option<()> {
+    /// Makes the earlier commits of one generation durable, and returns that generation. A later generation may lack them, because it may
+    /// run on a promoted standby. None if the participant stops.
+    pub(crate) async fn sync_shared(&self, shared: &SharedCalls) -> Option<Generation> {
         let witness = self
             .supervisor
             .retry_until_done("sync", || shared.journal.sync())
             .await?;
         shared.note_synced(witness);
-        Some(())
+        Some(witness.generation)
     }
 }
 
