@@ -10,7 +10,7 @@ use unanimo_core::RequestHash;
 use unanimo_participant::{ResourceError, Settlement, TransactionId};
 
 use crate::connections::connection::column;
-use crate::journal::tables::delete_ended;
+use crate::journal::tables::{delete_ended, forget_ended};
 use crate::marks::{FORCE_SYNCHRONOUS_COMMIT, OPEN_TRANSACTION_ID, array, delete_by_key};
 use crate::names::{Names, literal};
 use crate::server::Server;
@@ -34,7 +34,7 @@ pub(crate) const IS_READABLE: &str =
     "select has_table_privilege(to_regclass('unanimo_reservations')::oid, 'select')";
 
 /// Commits durably.
-pub(crate) fn commit() -> String {
+fn commit() -> String {
     format!("select {FORCE_SYNCHRONOUS_COMMIT}; commit")
 }
 
@@ -65,12 +65,6 @@ pub(crate) fn lock(names: &Names, transaction: TransactionId) -> String {
     )
 }
 
-/// Turns the reservation into a mark, and commits. A repeated commit writes the mark again, so that it waits until the first commit is
-/// durable.
-pub(crate) fn confirm(names: &Names, transaction: TransactionId) -> String {
-    format!("{}; {}", leave_mark(names, transaction), commit())
-}
-
 /// Adds the mark of a transaction that an operator has committed by hand.
 pub(crate) fn settle(names: &Names, transaction: TransactionId, request: RequestHash) -> String {
     let (participant, run) = (literal(&names.owner()), names.incarnation);
@@ -99,16 +93,14 @@ pub(crate) fn end_by_hand(
     format!("begin; {end}; {}", commit())
 }
 
-/// Deletes the reservation with its record in the shared journal, and commits. After that another process may promise the transaction
-/// again.
+/// Deletes the reservation with its record in the shared journal. After that another process may promise the transaction again.
 pub(crate) fn cancel(names: &Names, transaction: TransactionId, shares_journal: bool) -> String {
     let condition = row_condition(names, transaction);
     let record = delete_record(&condition, shares_journal);
     // Writes the mark only as a guard: the write fails if the service has ended the SQL transaction, or has continued after an error.
     format!(
-        "{}; delete from {TABLE} where {condition}{record}; {}",
-        leave_mark(names, transaction),
-        commit()
+        "{}; delete from {TABLE} where {condition}{record}",
+        leave_mark(names, transaction)
     )
 }
 
@@ -120,7 +112,8 @@ fn delete_record(condition: &str, shares_journal: bool) -> String {
     }
 }
 
-fn leave_mark(names: &Names, transaction: TransactionId) -> String {
+/// Turns the reservation into a mark.
+pub(crate) fn leave_mark(names: &Names, transaction: TransactionId) -> String {
     format!(
         "update {TABLE} set operation = null, transaction = {OPEN_TRANSACTION_ID} where {}",
         row_condition(names, transaction)
@@ -179,6 +172,11 @@ pub(crate) fn delete_marks(names: &Names, transactions: &[TransactionId]) -> Str
 /// Deletes the records that a crashed process has left behind for ended promises.
 pub(crate) fn delete_applied(names: &Names) -> String {
     delete_ended(names, TABLE, "operation is null")
+}
+
+/// Deletes the records of these committed transactions.
+pub(crate) fn forget_applied(names: &Names, transactions: &[TransactionId]) -> String {
+    forget_ended(names, transactions, TABLE, "operation is null")
 }
 
 /// Deletes a batch of marks and records of closed transactions, but not the records of promises in doubt.

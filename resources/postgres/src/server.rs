@@ -14,7 +14,7 @@ use unanimo_participant::{ResourceError, TransactionId};
 
 use crate::connections::connection::{Rows, column};
 use crate::connections::driver::BoxError;
-use crate::connections::failure::has_code;
+use crate::connections::failure::{has_code, is_read_only};
 use crate::connections::pipeline::{Pipeline, Pipelines};
 use crate::connections::pool::{Lease, NoConnection, Pool};
 use crate::connections::sql::{Sql, TokioPostgres};
@@ -44,6 +44,8 @@ pub(crate) struct Server {
     /// The connection for [`send_heartbeat`](Self::send_heartbeat).
     for_heartbeats: Pool<TokioPostgres>,
 }
+
+pub(crate) const READ_ONLY: &str = "the server is a standby or a demoted primary, and is read-only";
 
 /// The server's reply to a statement.
 type QueryResult = Result<Vec<SimpleQueryRow>, tokio_postgres::Error>;
@@ -77,12 +79,9 @@ impl Server {
 
     /// Rolls back every prepared transaction of this participant for `transaction`. False if there was none.
     pub(crate) async fn roll_back(&self, transaction: TransactionId) -> Result<bool, ResourceError> {
-        let prefix = literal(&format!("{}{transaction}/", self.names.prefix()));
-        let list = format!(
-            "select gid from pg_prepared_xacts where database = current_database() and starts_with(gid, {prefix})"
-        );
+        let prefix = format!("{}{transaction}/", self.names.prefix());
         let mut was_prepared = false;
-        for row in &self.rows(&list).await? {
+        for row in &self.list_prepared(&prefix).await? {
             was_prepared |= self.end("rollback", column(Some(row), 0)).await?;
         }
         Ok(was_prepared)
@@ -134,13 +133,7 @@ impl Server {
 
     /// All prepared transactions of this participant.
     pub(crate) async fn prepared(&self) -> Result<Vec<PreparedTransaction>, ResourceError> {
-        // Avoids `LIKE`, because an underscore in a name would be a wildcard.
-        let list = format!(
-            "select gid, greatest(extract(epoch from now() - prepared), 0) from pg_prepared_xacts \
-             where database = current_database() and starts_with(gid, {})",
-            literal(&self.names.prefix())
-        );
-        let rows = self.rows(&list).await?;
+        let rows = self.list_prepared(&self.names.prefix()).await?;
         let read = |row: &SimpleQueryRow| {
             let (transaction, incarnation) = self.names.parse(column(Some(row), 0))?;
             let age = column(Some(row), 1).parse().ok()?;
@@ -152,6 +145,17 @@ impl Server {
             })
         };
         Ok(rows.iter().filter_map(read).collect())
+    }
+
+    /// The identifier and the age in seconds of each prepared transaction whose identifier has this prefix.
+    async fn list_prepared(&self, prefix: &str) -> Result<Vec<SimpleQueryRow>, ResourceError> {
+        // Avoids `LIKE`, because an underscore in a name would be a wildcard.
+        let list = format!(
+            "select gid, greatest(extract(epoch from now() - prepared), 0) from pg_prepared_xacts \
+             where database = current_database() and starts_with(gid, {})",
+            literal(prefix)
+        );
+        self.rows(&list).await
     }
 
     /// Kills the connections of this participant's earlier runs. Waits until the server has ended their sessions, because they may still
@@ -257,21 +261,32 @@ impl Server {
             lease.connection.query(sql, &values).await
         };
         let queried = timeout(TIMEOUT, querying).await.map_err(no_answer)?;
-        lease.give_back();
+        if !queried.as_ref().is_err_and(is_read_only) {
+            lease.give_back();
+        }
         Ok(queried)
     }
 
-    /// Runs a statement that leaves no transaction open.
+    /// Runs a statement that leaves no transaction open. Fails on a read-only server, and closes the connection, because only a new one can
+    /// reach the primary. The data of such a server may be stale, and a standby lists no prepared transactions at all.
     async fn execute_on(pool: &Pool<TokioPostgres>, sql: &str) -> Result<QueryResult, ResourceError> {
         let lease = Self::take(pool).await?;
-        let executed = timeout(TIMEOUT, lease.connection.connection.rows(sql)).await;
-        let executed = executed.map_err(no_answer)?;
-        // After an error in statements that start with `begin`, a transaction may be open, so the connection is closed. Single
-        // statements leave no transaction open.
-        if executed.is_ok() || !sql.starts_with("begin") {
-            lease.give_back();
+        // Unlike a query, `show` takes no snapshot, so the statement can still set its isolation level.
+        let checked = format!("show transaction_read_only; {sql}");
+        let executed = timeout(TIMEOUT, lease.connection.connection.rows(&checked)).await;
+        match executed.map_err(no_answer)? {
+            Ok(rows) if column(rows.first(), 0) == "off" => {
+                lease.give_back();
+                Ok(Ok(rows.into_iter().skip(1).collect()))
+            }
+            Ok(_) => Err(unavailable(READ_ONLY)),
+            // After an error in statements that start with `begin`, a transaction may be open. Other statements leave none open.
+            Err(error) if is_read_only(&error) || sql.starts_with("begin") => Ok(Err(error)),
+            Err(error) => {
+                lease.give_back();
+                Ok(Err(error))
+            }
         }
-        Ok(executed)
     }
 
     /// A connection for commits.

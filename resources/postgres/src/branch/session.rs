@@ -268,7 +268,11 @@ impl<D: Driver> Session<D> {
 
     async fn try_rollback(&mut self) -> Result<(), BoxError> {
         // Outside of a transaction `rollback` is only a warning.
-        let reply = D::run(&mut self.lease.connection, &ROLLED_BACK.add_to("rollback")).await?;
+        let reply = D::run(
+            &mut self.lease.connection,
+            &format!("rollback; {}", ROLLED_BACK.query()),
+        )
+        .await?;
         ROLLED_BACK.check(&reply)
     }
 

@@ -14,17 +14,17 @@ use super::sweep::PromiseSweep;
 use crate::connections::connection::column;
 use crate::connections::driver::Driver;
 use crate::connections::pool::Lease;
-use crate::server::Server;
+use crate::server::{READ_ONLY, Server};
 use crate::{marks, reservation_table as table};
 
 /// Maximum number of commits remembered for this check. Each is kept until its mark is deleted. The newest commits suffice, because an
 /// asynchronous standby can lack only the tail of the log.
 const MAX_COMMITS: usize = 65_536;
 
-/// Reads the WAL timeline, whether the server is a standby, and [`Source::copy`]. A standby has the timeline of its primary.
+/// Reads the WAL timeline, whether the server is read-only, and [`Source::copy`]. A standby has the timeline of its primary.
 fn read_source(table: &str) -> String {
     format!(
-        "select case when pg_is_in_recovery() then '' else {TIMELINE} end, pg_is_in_recovery(), \
+        "select case when pg_is_in_recovery() then '' else {TIMELINE} end, current_setting('transaction_read_only'), \
          concat(extract(epoch from pg_postmaster_start_time()), ' ', pg_relation_filepath(to_regclass('{table}')))"
     )
 }
@@ -68,12 +68,17 @@ impl<D: Driver> FailoverCheck<D> {
         }
     }
 
-    /// Removes these commits. Called before their marks are deleted.
-    pub(crate) fn forget(&self, transactions: &[TransactionId]) {
+    /// Removes these commits. Called before their marks are deleted. Checks the server first, because no operation may have reached it
+    /// since a failover.
+    pub(crate) async fn forget(&self, transactions: &[TransactionId]) -> Result<(), ResourceError> {
+        let rows = self.server.rows(&read_source(self.marks().0)).await?;
+        let columns = [0, 1, 2].map(|index| column(rows.first(), index).to_owned());
+        self.check_source(&columns).await?;
         let mut commits = self.commits();
         for transaction in transactions {
             commits.remove(transaction);
         }
+        Ok(())
     }
 
     fn commits(&self) -> MutexGuard<'_, BTreeSet<TransactionId>> {
@@ -94,20 +99,22 @@ impl<D: Driver> FailoverCheck<D> {
         }
     }
 
-    /// Refuses a standby, and checks the server's data if its source has changed.
     async fn check_data(&self, connection: &mut D::Connection) -> Result<(), ResourceError> {
         let columns = D::run(connection, &read_source(self.marks().0)).await;
-        let columns = columns.map_err(ResourceError::unavailable)?;
-        let [timeline, is_standby, copy] = columns.as_slice() else {
+        self.check_source(&columns.map_err(ResourceError::unavailable)?)
+            .await
+    }
+
+    /// Takes the reply to [`read_source`]. Refuses a read-only server, and checks the server's data if its source has changed.
+    async fn check_source(&self, columns: &[String]) -> Result<(), ResourceError> {
+        let [timeline, is_read_only, copy] = columns else {
             return Err(ResourceError::unavailable(
                 "unexpected reply to the timeline query",
             ));
         };
-        if is_standby == "t" {
+        if is_read_only == "on" {
             // Does not check the data, because a standby may still catch up.
-            return Err(ResourceError::unavailable(
-                "the server is a standby and is read-only",
-            ));
+            return Err(ResourceError::unavailable(READ_ONLY));
         }
         let (timeline, copy) = (timeline.clone(), copy.clone());
         let source = Source { timeline, copy };
@@ -145,6 +152,10 @@ impl<D: Driver> FailoverCheck<D> {
         }
         let (table, has_ended) = self.marks();
         let missing = marks::find_missing(&self.server.names, table, has_ended, &committed);
+        let missing = match self.start.reserves() {
+            true => missing,
+            false => marks::reading(&missing),
+        };
         let missing = self.server.rows(&missing).await?;
         // The participant may have deleted marks after the list was copied and before the query ran.
         let is_lost = |id: &TransactionId| self.commits().contains(id);

@@ -87,3 +87,8 @@ pub(crate) fn is_stale<D: Driver>(error: &(dyn Error + 'static)) -> bool {
 pub(crate) fn has_code(error: &tokio_postgres::Error, code: &SqlState) -> bool {
     error.code() == Some(code)
 }
+
+/// Whether the server refused a statement because it is read-only.
+pub(crate) fn is_read_only(error: &tokio_postgres::Error) -> bool {
+    has_code(error, &SqlState::READ_ONLY_SQL_TRANSACTION)
+}

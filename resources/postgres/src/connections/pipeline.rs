@@ -3,12 +3,13 @@
 //! Decisions arrive in bursts that exceed the pool. Pipelined statements share a write to the socket, and the server runs them without a
 //! round trip in between. Only for single statements that wait for no lock, because a statement delays those behind it.
 
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use tokio::time::Instant;
 
+use super::failure::is_read_only;
 use super::pool::Lease;
 use super::sql::Sql;
 
@@ -28,11 +29,13 @@ struct OpenPipeline {
     depth: usize,
 }
 
-/// A connection that several statements share. It returns to the pool with the last handle, unless a reply is outstanding.
+/// A connection that several statements share. It returns to the pool with the last handle, unless a reply is outstanding or
+/// the server is a standby.
 pub(crate) struct Pipeline {
     /// None only during the drop.
     lease: Option<Lease<Sql>>,
     unanswered: AtomicUsize,
+    is_standby: AtomicBool,
 }
 
 impl Pipelines {
@@ -43,6 +46,7 @@ impl Pipelines {
         let pipeline = Arc::new(Pipeline {
             lease: Some(lease),
             unanswered: AtomicUsize::new(0),
+            is_standby: AtomicBool::new(false),
         });
         if is_shared {
             self.lock_and_purge().push(OpenPipeline {
@@ -81,13 +85,20 @@ impl Pipeline {
         self.unanswered.fetch_add(1, Ordering::Relaxed);
         let executed = lease.connection.connection.client.batch_execute(statement).await;
         self.unanswered.fetch_sub(1, Ordering::Relaxed);
+        if executed.as_ref().is_err_and(is_read_only) {
+            self.is_standby.store(true, Ordering::Relaxed);
+        }
         executed
     }
 }
 
 impl Drop for Pipeline {
     fn drop(&mut self) {
-        if let (Some(lease), 0) = (self.lease.take(), *self.unanswered.get_mut()) {
+        if let (Some(lease), 0, false) = (
+            self.lease.take(),
+            *self.unanswered.get_mut(),
+            *self.is_standby.get_mut(),
+        ) {
             lease.give_back();
         }
     }

@@ -22,6 +22,7 @@ use crate::checks::sweep::PromiseSweep;
 use crate::connections::driver::Driver;
 use crate::connections::failure::Failure;
 use crate::connections::pool::Pool;
+use crate::journal::tables;
 use crate::names::Incarnation;
 use crate::options::PostgresOptions;
 use crate::server::{Server, TIMEOUT};
@@ -333,14 +334,15 @@ impl<D: Driver> Database<D> {
     /// earlier runs.
     pub(crate) async fn forget(&self, transactions: &[TransactionId]) -> Result<(), ResourceError> {
         if self.shares_journal() {
-            return self.journal.forget_promises(transactions).await;
+            let delete = tables::forget_committed(&self.server.names, transactions);
+            return self.server.rows(&delete).await.map(drop);
         }
         let delete_old_marks = |unfinished: Vec<TransactionId>| async move {
             while self.server.delete_marks(&unfinished).await? {}
             Ok(())
         };
         self.earlier_runs.clean_up(delete_old_marks).await?;
-        self.forget_commits(transactions);
+        self.forget_commits(transactions).await?;
         self.server.delete_marks_of(transactions).await
     }
 
@@ -352,9 +354,10 @@ impl<D: Driver> Database<D> {
     }
 
     /// See [`FailoverCheck::forget`].
-    pub(crate) fn forget_commits(&self, transactions: &[TransactionId]) {
-        if let Some(failover) = &self.failover {
-            failover.forget(transactions);
+    pub(crate) async fn forget_commits(&self, transactions: &[TransactionId]) -> Result<(), ResourceError> {
+        match &self.failover {
+            Some(failover) => failover.forget(transactions).await,
+            None => Ok(()),
         }
     }
 

@@ -304,9 +304,4 @@ impl<D: Driver> JournalClient<D> {
         let delete = tables::delete_record(&self.server.names, transaction, position);
         self.server.rows(&delete).await.map(drop)
     }
-
-    pub(crate) async fn forget_promises(&self, transactions: &[TransactionId]) -> Result<(), ResourceError> {
-        let delete = tables::delete_promises(&self.server.names, transactions);
-        self.server.rows(&delete).await.map(drop)
-    }
 }

@@ -308,10 +308,24 @@ pub(crate) fn delete_ended(names: &Names, table: &str, has_ended: &str) -> Strin
     )
 }
 
-/// Deletes the records of promises that have ended.
-pub(crate) fn delete_promises(names: &Names, transactions: &[TransactionId]) -> String {
+/// Deletes the records of these committed transactions.
+pub(crate) fn forget_committed(names: &Names, transactions: &[TransactionId]) -> String {
+    marks::reading(&forget_ended(names, transactions, marks::TABLE, "true"))
+}
+
+/// Like [`delete_ended`], for these transactions only. The check of `table` is needed because a retry may reach a promoted standby that
+/// still has the promise. The `offset` makes the server look up each row by its key.
+pub(crate) fn forget_ended(
+    names: &Names,
+    transactions: &[TransactionId],
+    table: &str,
+    has_ended: &str,
+) -> String {
     let delete = marks::delete_by_key(names, "unanimo_promises", transactions);
-    format!("begin; {delete}; commit")
+    format!(
+        "{delete} and exists (select from {table} where participant = unanimo_promises.participant \
+         and transaction = unanimo_promises.transaction and {has_ended} offset 0)"
+    )
 }
 
 /// Reads the position of the record of a promise.
@@ -322,12 +336,17 @@ pub(crate) fn position_of(names: &Names, transaction: TransactionId) -> String {
     )
 }
 
-/// Deletes the record at this position, if no other process has recorded the transaction since.
+/// Deletes the record at this position, if no other process has recorded the transaction since. Keeps the record of a prepared
+/// transaction, because the statement may reach a promoted standby that lacks the rollback.
 pub(crate) fn delete_record(names: &Names, transaction: TransactionId, position: Position) -> String {
-    let participant = literal(&names.owner());
+    let (participant, prepared) = (
+        literal(&names.owner()),
+        literal(&names.prepared(transaction, Incarnation::SHARED)),
+    );
     format!(
         "begin; set local synchronous_commit = off; delete from unanimo_promises \
-         where participant = {participant} and transaction = '{transaction}' and position = {}; commit",
+         where participant = {participant} and transaction = '{transaction}' and position = {} \
+         and not exists (select from pg_prepared_xacts where gid = {prepared}); commit",
         position.0
     )
 }
@@ -437,12 +456,34 @@ mod tests {
         let (names, batch) = (names(), [2, 3, 1].map(transaction));
         for statements in [
             select_recorded(&names, &batch),
-            delete_promises(&names, &batch),
+            forget_committed(&names, &batch),
+            reservation_table::forget_applied(&names, &batch),
             marks::delete(&names, &batch),
             reservation_table::delete_marks(&names, &batch),
         ] {
             assert_reads_few_buffers(&client, &statements).await;
         }
+    }
+
+    #[tokio::test]
+    async fn the_record_of_a_prepared_transaction_is_not_deleted() {
+        let folder = tempfile::tempdir().unwrap();
+        let (_server, client) = start(&folder).await;
+        let names = names();
+        let [prepared, aborted] = [1, 2].map(transaction);
+        prepare(&client, &names.prepared(prepared, Incarnation::SHARED)).await;
+        client.batch_execute(PROMISES).await.unwrap();
+        for transaction in [prepared, aborted] {
+            let insert = format!(
+                "insert into unanimo_promises values ({}, '{transaction}', 7, '')",
+                literal(&names.owner())
+            );
+            for statements in [insert, delete_record(&names, transaction, Position(7))] {
+                client.batch_execute(&statements).await.unwrap();
+            }
+        }
+        let left = first_column(&client, "select transaction from unanimo_promises").await;
+        assert_eq!(left, [prepared.to_string()]);
     }
 
     #[tokio::test]

@@ -10,12 +10,15 @@ use crate::branch::session::{Session, explain_commit_error, explain_error};
 use crate::connections::driver::{BoxError, Cause, Driver};
 use crate::connections::echo::Echo;
 use crate::connections::failure::Failure;
+use crate::marks::FORCE_SYNCHRONOUS_COMMIT;
 use crate::names::literal;
 use crate::reservation_table as table;
 use crate::server::TIMEOUT;
 
 const ENDED: &str = "the service ended its SQL transaction itself (COMMIT or ROLLBACK; committed changes are not rolled \
                      back), or changed application_name";
+
+const DONE: Echo = Echo("done");
 
 /// What the decision does with a reservation.
 #[derive(Clone, Copy)]
@@ -32,11 +35,11 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
         session: &mut Session<D>,
         operation: &[u8],
     ) -> Result<(), Failure> {
-        let mut insert = table::insert(&self.database.server().names, operation);
-        if !self.database.shares_journal() {
-            insert = format!("{insert}; {}", table::commit());
+        let insert = table::insert(&self.database.server().names, operation);
+        match self.database.shares_journal() {
+            true => run_with_echo(session, &format!("{}; {insert}", session.final_reset())).await,
+            false => commit_after_service(session, &insert).await,
         }
-        run_after_service(session, &insert).await
     }
 
     /// Whether a reservation was committed although the reply was lost. First kills the connection, because it may still be committing.
@@ -87,7 +90,8 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
             }
         }
         let mark = match end {
-            End::Confirm => table::confirm(names, transaction),
+            // A repeated commit writes the mark again, so that it waits until the first commit is durable.
+            End::Confirm => table::leave_mark(names, transaction),
             End::Cancel if is_applied => {
                 session.rollback().await?;
                 return Err(ResourceError::promise_lost(
@@ -96,7 +100,7 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
             }
             End::Cancel => table::cancel(names, transaction, self.database.shares_journal()),
         };
-        match run_after_service(&mut session, &mark).await {
+        match commit_after_service(&mut session, &mark).await {
             Ok(()) => {
                 session.end();
                 Ok(true)
@@ -145,16 +149,26 @@ pub(super) async fn run<D: Driver>(
 ) -> Result<Vec<String>, Failure> {
     // Resets first, because the service may have set a role or a `search_path` that hides these tables.
     let statements = format!("{}; {statements}", session.reset());
-    execute(session, &statements).await
+    execute(session, &statements, explain_error::<D>).await
 }
 
-/// Like [`run`], after the service's last statement in this SQL transaction.
-pub(super) async fn run_after_service<D: Driver>(
+/// Like [`run`], after the service's last statement, and commits durably. Fails if the replies of the connection lag.
+pub(super) async fn commit_after_service<D: Driver>(
     session: &mut Session<D>,
     statements: &str,
 ) -> Result<(), Failure> {
-    let statements = format!("{}; {statements}", session.final_reset());
-    run_with_echo(session, &statements).await
+    let statements = with_commit(&format!("{}; {statements}", session.final_reset()));
+    let reply = execute(session, &statements, explain_commit_error::<D>).await?;
+    DONE.check(&reply).map_err(Failure::Unavailable)
+}
+
+/// The echo precedes the commit: the server defers a cancellation during a commit to the next statement, whose error would then pass for a
+/// failed commit.
+fn with_commit(statements: &str) -> String {
+    format!(
+        "{statements}; select {FORCE_SYNCHRONOUS_COMMIT}; {}; commit",
+        DONE.query()
+    )
 }
 
 /// Runs statements without a result. Fails if the replies of the connection lag.
@@ -162,12 +176,20 @@ pub(super) async fn run_with_echo<D: Driver>(
     session: &mut Session<D>,
     statements: &str,
 ) -> Result<(), Failure> {
-    const DONE: Echo = Echo("done");
-    let reply = execute(session, &DONE.add_to(statements)).await?;
+    let reply = execute(
+        session,
+        &format!("{statements}; {}", DONE.query()),
+        explain_error::<D>,
+    )
+    .await?;
     DONE.check(&reply).map_err(Failure::Unavailable)
 }
 
-async fn execute<D: Driver>(session: &mut Session<D>, statements: &str) -> Result<Vec<String>, Failure> {
+async fn execute<D: Driver>(
+    session: &mut Session<D>,
+    statements: &str,
+    explain: fn(BoxError) -> Failure,
+) -> Result<Vec<String>, Failure> {
     let running = D::run(session.connection(), statements);
     let Ok(answered) = timeout(TIMEOUT, running).await else {
         let error = format!("the server did not answer within {TIMEOUT:?}");
@@ -186,7 +208,16 @@ async fn execute<D: Driver>(session: &mut Session<D>, statements: &str) -> Resul
         }) if code == SqlState::UNIQUE_VIOLATION.code() => {
             Failure::Refused("the transaction has reserved before".to_owned())
         }
-        _ if statements.ends_with("; commit") => explain_commit_error::<D>(error),
-        _ => explain_error::<D>(error),
+        _ => explain(error),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_statement_follows_a_commit() {
+        assert!(with_commit("select 1").ends_with("; select 'done'; commit"));
+    }
 }

@@ -8,7 +8,6 @@ use unanimo_participant::{Settlement, TransactionId};
 
 use crate::marks::OPEN_TRANSACTION_ID;
 use crate::names::{Names, literal};
-use crate::reservation_table::commit;
 
 pub(super) const TABLE: &str = "unanimo_holds";
 
@@ -51,12 +50,11 @@ fn expiry_after(time: Duration) -> String {
     format!("clock_timestamp() + {microseconds} * interval '1 microsecond'")
 }
 
-/// Commits after a service's method for a hold. Fails if the method has ended the SQL transaction. Disables the statement timeout,
-/// because it must not interrupt a commit that waits for a synchronous standby.
-pub(super) fn finish() -> String {
+/// Precedes the commit of a hold. Fails if the service's method has ended the SQL transaction. Disables the statement timeout, because
+/// it must not interrupt a commit that waits for a synchronous standby.
+pub(super) fn before_commit() -> String {
     format!(
-        "set local statement_timeout = 0; insert into {TABLE} (participant) select null where {OPEN_TRANSACTION_ID} is null; {}",
-        commit()
+        "set local statement_timeout = 0; insert into {TABLE} (participant) select null where {OPEN_TRANSACTION_ID} is null"
     )
 }
 

@@ -13,7 +13,7 @@ use unanimo_core::{BUSY, Hold, HoldId, IdError, Vote};
 use unanimo_participant::database::{HoldExpiry, HoldSearch};
 use unanimo_participant::{Bytes, ResourceError, TransactionId};
 
-use super::decision::{End, run, run_after_service, run_with_echo, unreadable};
+use super::decision::{End, commit_after_service, run, run_with_echo, unreadable};
 use super::{BATCH, Reservation, Reservations, hold_table};
 use crate::branch::session::Session;
 use crate::connections::connection::column;
@@ -109,7 +109,7 @@ impl<R: Reservation<D::Connection>, D: Driver> Holds<R, D> {
                 }
             };
             if vote == Vote::Yes {
-                run_after_service(&mut session, &hold_table::finish()).await?;
+                commit_after_service(&mut session, &hold_table::before_commit()).await?;
             }
             Ok(vote)
         });
@@ -265,7 +265,7 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
             run(&mut session, &hold_table::delete(names, hold)).await?;
             let cancelled = self.service.cancel(session.connection(), &operation).await;
             cancelled.map_err(|error| session.failure(error))?;
-            run_after_service(&mut session, &hold_table::finish()).await?;
+            commit_after_service(&mut session, &hold_table::before_commit()).await?;
             Ok(true)
         });
         match ended.await? {

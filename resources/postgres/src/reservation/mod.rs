@@ -338,13 +338,14 @@ impl<R: Reservation<D::Connection>, D: Driver> ResourceManager for Reservations<
     async fn forget(&self, transactions: &[TransactionId]) -> Result<(), ResourceError> {
         let database = &self.database;
         if database.shares_journal() {
-            return database.journal().forget_promises(transactions).await;
+            let delete = table::forget_applied(&database.server().names, transactions);
+            return database.server().rows(&delete).await.map(drop);
         }
         database
             .earlier_runs()
             .clean_up(|unfinished| self.delete_old_marks(unfinished))
             .await?;
-        database.forget_commits(transactions);
+        database.forget_commits(transactions).await?;
         let delete = table::delete_marks(&database.server().names, transactions);
         database.server().rows(&delete).await.map(drop)
     }

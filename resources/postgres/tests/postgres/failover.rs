@@ -1,17 +1,21 @@
 //! A primary fails, and its asynchronous standby takes over, with or without the latest promises and commits.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use local_processes::PostgresServer;
 use tokio_postgres::Client;
 use unanimo_client::Decision;
-use unanimo_participant::{ResourceManager as _, StopReason};
+use unanimo_core::RequestHash;
+use unanimo_participant::shared_journal::{Lookup, SharedJournal};
+use unanimo_participant::{Bytes, ResourceManager, StopReason};
 
 use crate::cluster::Shop;
 use crate::holds::{HOUR, id};
-use crate::journal::{seat, why_stopped};
+use crate::journal::{seat, start_registered, why_stopped};
 use crate::processes::{Process, submit, wait_for_lock};
 use crate::reservations::take_lamp;
+use crate::reserving_processes::start_process;
 use crate::support::{Script, TIMEOUT, World, commit, connect, fresh_folder, take_seat, transaction, yes};
 
 struct Servers {
@@ -65,6 +69,23 @@ impl Servers {
         self.world
             .wait_until("select count(*) = 0 from pg_stat_replication")
             .await;
+        standby
+    }
+
+    /// Makes the primary read-only, which keeps its connections open, and promotes the standby. Returns a connection to the latter.
+    async fn switch_over(&self) -> Client {
+        for statement in [
+            "alter system set default_transaction_read_only = on",
+            "select pg_reload_conf()",
+        ] {
+            self.world.client.batch_execute(statement).await.unwrap();
+        }
+        self.world
+            .wait_until("select current_setting('transaction_read_only') = 'on'")
+            .await;
+        self.wait_for_standby().await;
+        let standby = connect(&self.standby.url("postgres")).await;
+        standby.batch_execute("select pg_promote()").await.unwrap();
         standby
     }
 
@@ -125,6 +146,37 @@ async fn a_promoted_standby_keeps_replicated_promises() {
     take_seats(&shop, &both, 7..11).await;
     for process in [sharing, alone, other] {
         assert_eq!(process.participant.statistics().violations, 0);
+        process.kill();
+    }
+}
+
+/// The cluster accepts this standby, because it has received no acknowledgement of the commit.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_unacknowledged_commit_is_repeated_on_a_promoted_standby() {
+    let servers = Servers::start("uncommitted").await;
+    let elsewhere = World::new("not_uncommitted").await;
+    let shop = Shop::start().await;
+    let mut options = shop.without_folder("uncommitted", 1);
+    // The second commit fills the batch, and starts the sync.
+    (options.sync_after, options.in_flight) = (HOUR, 4);
+    // The periodic registration, after thirty times the maximum backoff, would report a position that the standby lacks.
+    options.retry_pause_max = Duration::from_secs(20);
+    let sharing = Process::start(&servers.world.url, options).await;
+    let other = Process::start(&elsewhere.url, shop.without_folder("not_uncommitted", 2)).await;
+    let lock = "select pg_advisory_lock(87)";
+    elsewhere.client.batch_execute(lock).await.unwrap();
+    let slow = Script::new(&[&wait_for_lock(87)]);
+    let submitted = submit(&shop, &[("uncommitted", &seat(1)), ("not_uncommitted", &slow)]);
+    wait_for_promise(&sharing).await;
+    servers.stop_replication().await;
+    let unlock = "select pg_advisory_unlock(87)";
+    elsewhere.client.batch_execute(unlock).await.unwrap();
+    assert_eq!(submitted.await.unwrap().unwrap(), Decision::Commit);
+    servers.world.wait_until("select count(*) = 1 from seats").await;
+    let (_server, world) = servers.fail_over().await;
+    take_seats(&shop, &["uncommitted"], 2..3).await;
+    world.wait_until("select count(*) = 2 from seats").await;
+    for process in [sharing, other] {
         process.kill();
     }
 }
@@ -232,4 +284,109 @@ async fn the_first_operation_detects_a_lost_commit_of_a_restored_promise() {
         .unwrap();
     let error = postgres.prepare(transaction(2), take_seat(2)).await.unwrap_err();
     assert!(error.to_string().contains("a backup was restored"), "{error}");
+}
+
+#[tokio::test]
+async fn forget_detects_a_lost_commit() {
+    let world = World::new("forgotten_commit").await;
+    let postgres = world.start().await;
+    let redo = yes(&postgres, 1, take_seat(1)).await;
+    commit(&postgres, 1, redo).await;
+    world
+        .client
+        .batch_execute("truncate unanimo_marks")
+        .await
+        .unwrap();
+    let error = postgres.forget(&[transaction(1)]).await.unwrap_err();
+    assert!(error.to_string().contains("lacks 1 commits"), "{error}");
+}
+
+/// A `forget` that is retried after a failover may find the promise undecided.
+#[tokio::test]
+async fn forget_keeps_a_promise_whose_commit_the_server_lacks() {
+    async fn check(manager: impl ResourceManager, journal: Arc<dyn SharedJournal>, operation: Bytes) {
+        manager.prepare(transaction(1), operation).await.unwrap();
+        journal
+            .promise(transaction(1), RequestHash::NONE, "record".into())
+            .await
+            .unwrap();
+        manager.forget(&[transaction(1)]).await.unwrap();
+        let found = journal.find(transaction(1)).await.unwrap();
+        assert!(matches!(found, Lookup::Promised { .. }), "{found:?}");
+        commit(&manager, 1, Bytes::new()).await;
+    }
+    let preparing = World::new("forget_prepared").await;
+    let (manager, journal) = start_registered(&preparing.options(), "127.0.0.1:1").await;
+    check(manager, journal, take_seat(1)).await;
+    let reserving = World::with_stock("forget_reserved").await;
+    let (manager, journal) = start_process(reserving.options(), "127.0.0.1:1").await;
+    check(manager, journal, take_lamp()).await;
+}
+
+/// The address may reach the standby before its promotion.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_abort_fails_on_a_standby_until_it_is_promoted() {
+    let mut servers = Servers::start("early").await;
+    servers.world.url = servers.world.url.replace("read-write", "any");
+    let postgres = servers.world.start().await;
+    let redo = yes(&postgres, 1, take_seat(1)).await;
+    servers.wait_for_standby().await;
+    servers.primary.kill().unwrap();
+    // The first attempts may use connections to the primary.
+    let refused = async {
+        loop {
+            let error = postgres
+                .abort(transaction(1), Some(redo.clone()))
+                .await
+                .unwrap_err();
+            if error.to_string().contains("standby") {
+                return;
+            }
+        }
+    };
+    tokio::time::timeout(TIMEOUT, refused).await.unwrap();
+    let standby = connect(&servers.standby.url("postgres")).await;
+    standby.batch_execute("select pg_promote()").await.unwrap();
+    postgres.abort(transaction(1), Some(redo)).await.unwrap();
+    let prepared = standby.query("select from pg_prepared_xacts", &[]).await.unwrap();
+    assert!(prepared.is_empty());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_abort_follows_a_switchover() {
+    let servers = Servers::start("switched").await;
+    let postgres = servers.world.start().await;
+    let redo = yes(&postgres, 1, take_seat(1)).await;
+    commit(&postgres, 1, redo).await;
+    let new_primary = servers.switch_over().await;
+    // A promise on the new primary, of which the old one knows nothing.
+    let redo = yes(&servers.world.start().await, 2, take_seat(2)).await;
+    let aborting = async {
+        while postgres.restore(transaction(2), redo.clone()).await.is_err() {}
+        while postgres.abort(transaction(2), Some(redo.clone())).await.is_err() {}
+    };
+    tokio::time::timeout(TIMEOUT, aborting).await.unwrap();
+    let prepared = new_primary.query("select from pg_prepared_xacts", &[]).await;
+    assert!(prepared.unwrap().is_empty());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn promises_without_a_folder_follow_a_switchover() {
+    let servers = Servers::start("switched_shared").await;
+    let shop = Shop::start().await;
+    let process = Process::start(&servers.world.url, shop.without_folder("switched", 1)).await;
+    take_seats(&shop, &["switched"], 1..2).await;
+    servers.wait_for_commits().await;
+    servers.switch_over().await;
+    // Each connection to the old primary may cost one transaction.
+    let committing = async {
+        while submit(&shop, &[("switched", &seat(2))]).await.unwrap().unwrap() != Decision::Commit {}
+    };
+    tokio::time::timeout(TIMEOUT, committing).await.unwrap();
+    let world = World {
+        client: connect(&servers.world.url).await,
+        ..servers.world
+    };
+    world.wait_until("select count(*) = 2 from seats").await;
+    process.kill();
 }
