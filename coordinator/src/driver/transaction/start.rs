@@ -1,6 +1,6 @@
 //! Starts the tasks of transactions, within the in-flight limit. Each id has one task at most.
 
-use std::sync::Arc;
+use std::sync::{Arc, MutexGuard};
 
 use unanimo_core::coordinator::may_have_lost;
 use unanimo_core::table::DecisionRecord;
@@ -10,7 +10,7 @@ use super::new_run::NewTransaction;
 use super::task::TransactionTask;
 use crate::driver::DriverError;
 use crate::driver::state::DriverState;
-use crate::driver::state::active_transactions::ActiveTransaction;
+use crate::driver::state::active_transactions::{ActiveTransaction, ActiveTransactions};
 use crate::driver::state::inbox::TaskRequest;
 use crate::driver::state::table::ProposalOutcome;
 use crate::driver::transaction_usage::InFlightSlot;
@@ -59,13 +59,14 @@ impl DriverState {
     ) -> Result<Decision, DriverError> {
         match outcome {
             ProposalOutcome::Record(record) => {
-                // A request may have started the transaction while the proposal was in flight. A task that misses the record gets it
-                // from its own proposal.
-                if let Some(overtaken) = self.running().get(&transaction) {
-                    overtaken.inbox.send(TaskRequest::Recorded(record.clone()));
+                let (active, decision) = (self.running(), record.decision.clone());
+                match active.get(&transaction) {
+                    // A request has started the transaction while the proposal was in flight. A task that misses the record gets it from
+                    // its own proposal.
+                    Some(overtaken) => overtaken.inbox.send(TaskRequest::Recorded(record)),
+                    None => self.start_delivery(active, transaction, record, term),
                 }
-                self.resume(transaction, record.clone(), term);
-                Ok(record.decision)
+                Ok(decision)
             }
             ProposalOutcome::Superseded(participants) => {
                 unreachable!(
@@ -81,11 +82,21 @@ impl DriverState {
 
     /// Delivers a recorded decision, unless the transaction is active.
     pub(crate) fn resume(self: &Arc<Self>, transaction: TransactionId, record: DecisionRecord, term: u64) {
-        if record.is_ended() {
-            return;
+        let active = self.running();
+        if !active.contains_key(&transaction) {
+            self.start_delivery(active, transaction, record, term);
         }
-        let mut active = self.running();
-        if active.contains_key(&transaction) {
+    }
+
+    /// Starts the task of a transaction that is not active, unless all members have acknowledged its decision.
+    fn start_delivery(
+        self: &Arc<Self>,
+        mut active: MutexGuard<'_, ActiveTransactions>,
+        transaction: TransactionId,
+        record: DecisionRecord,
+        term: u64,
+    ) {
+        if record.is_ended() {
             return;
         }
         let request_hash = record.request_hash;
