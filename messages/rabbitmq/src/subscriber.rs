@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::StreamExt as _;
 use futures::future::join_all;
+use futures::{FutureExt as _, StreamExt as _};
 use lapin::options::{BasicAckOptions, BasicConsumeOptions, BasicQosOptions};
 use lapin::types::FieldTable;
 use lapin::{Connection, Consumer};
@@ -35,6 +35,8 @@ pub struct RabbitMqSubscriber {
 
 /// The receipt of a delivery. It is valid only for the channel of the delivery, because a later channel may use the same delivery tag for
 /// another message.
+///
+/// If it is dropped, the message counts against `prefetch` until the subscription ends, and is redelivered only then.
 pub struct RabbitMqReceipt(lapin::Acker);
 
 impl RabbitMqReceipt {
@@ -103,10 +105,12 @@ impl Subscription {
     /// The next delivery. None if the subscription has ended.
     async fn next(&mut self) -> Option<lapin::Result<lapin::message::Delivery>> {
         loop {
-            match timeout(CHECK_EVERY, self.consumer.next()).await {
-                Ok(next) => return next,
-                Err(_) if self.connection.status().connected() => {}
-                Err(_) => return None,
+            // Checked before the wait, because the caller may cancel each wait.
+            if !self.connection.status().connected() {
+                return self.consumer.next().now_or_never().flatten();
+            }
+            if let Ok(next) = timeout(CHECK_EVERY, self.consumer.next()).await {
+                return next;
             }
         }
     }

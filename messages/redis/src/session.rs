@@ -101,14 +101,28 @@ impl Connection {
     }
 
     pub(crate) async fn run(&self, command: &Cmd) -> Result<Value, RedisError> {
+        let mut guard = RetireOnDrop(Some(self));
         let done = command.query_async(&mut self.commands.clone()).await;
         // After a failover the former primary keeps its connections open, and only a new connection can reach the new primary.
-        if let Err(error) = &done
-            && (error.is_timeout() || error.is_unrecoverable_error() || error.code() == Some("READONLY"))
-        {
-            self.is_lost.store(true, Ordering::Relaxed);
+        let is_lost = |error: &RedisError| {
+            error.is_timeout() || error.is_unrecoverable_error() || error.code() == Some("READONLY")
+        };
+        if !done.as_ref().is_err_and(is_lost) {
+            guard.0 = None;
         }
         done
+    }
+}
+
+/// Drop guard: marks a connection as lost. It also covers a cancelled command, because a caller with a shorter timeout than the
+/// connection's would otherwise retry on a dead connection forever.
+struct RetireOnDrop<'a>(Option<&'a Connection>);
+
+impl Drop for RetireOnDrop<'_> {
+    fn drop(&mut self) {
+        if let Some(connection) = self.0 {
+            connection.is_lost.store(true, Ordering::Relaxed);
+        }
     }
 }
 

@@ -115,7 +115,9 @@ impl<R: Send + 'static, D: Database> InFlight<R, D> {
         let ended = match self.tasks.join_next().await? {
             Ok(ended) => ended,
             // This panic is not a handler's, because `guard` catches those.
-            Err(error) => resume_unwind(error.into_panic()),
+            Err(error) if error.is_panic() => resume_unwind(error.into_panic()),
+            // The runtime is shutting down, and drops this future too.
+            Err(_) => std::future::pending().await,
         };
         if ended.outcome == Outcome::Handled && !self.has_room() {
             self.work.room_needed.notify_waiters();

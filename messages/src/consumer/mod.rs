@@ -112,8 +112,11 @@ impl<S: Subscriber, D: Database> Consumer<S, D> {
             () = stop => work.stop.cancel(),
             // The receive loop ends only when the consumer stops.
             () = &mut receiving => return,
-            // These tasks end only with the consumer, or by a panic.
-            Some(Err(error)) = background.join_next() => resume_unwind(error.into_panic()),
+            // These tasks end only with the consumer, with the runtime, or by a panic.
+            Some(Err(error)) = background.join_next() => match error.try_into_panic() {
+                Ok(panic) => resume_unwind(panic),
+                Err(_) => return,
+            },
         }
         // The timeout includes the wait for an acknowledgement that the broker does not answer.
         let stopped_at = Instant::now();

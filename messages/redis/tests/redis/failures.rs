@@ -1,11 +1,15 @@
 //! Failures and their error messages.
 
 use std::net::TcpListener;
+use std::pin::pin;
+use std::time::Duration;
 
 use local_processes::RedisServer;
 use redis::from_redis_value;
+use tokio::io::copy_bidirectional;
+use tokio::net::TcpStream;
 use tokio::time::timeout;
-use unanimo_messages::{Message, Subscriber as _};
+use unanimo_messages::{Message, Publisher as _, Subscriber as _};
 use unanimo_messages_redis::{RedisOptions, RedisPublisher, RedisSubscriber, Start};
 
 use crate::log;
@@ -258,4 +262,38 @@ async fn a_late_read_of_an_abandoned_connection_keeps_the_order() {
     // A publish that times out is retried, and may be stored twice.
     received.dedup();
     assert_eq!(received, [1, 2, 3, 4]);
+}
+
+#[tokio::test]
+async fn a_cancelled_publish_is_retried_on_a_new_connection() {
+    let url = SERVER.url();
+    let server = url
+        .trim_start_matches("redis://")
+        .trim_end_matches('/')
+        .to_owned();
+    let proxy = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let mut options = options(&format!("redis://{}", proxy.local_addr().unwrap()));
+    options.confirm_timeout = Duration::MAX;
+    let (publisher, sent) = (RedisPublisher::new(options), message("silent", "a", 1));
+    // Forwards the next connection until the publish has ended. Afterwards its sockets are open, but silent.
+    let publish_on_new_connection = async || {
+        let mut publishing = pin!(publisher.publish(&sent));
+        let (mut near, _) = tokio::select! {
+            accepted = proxy.accept() => accepted.unwrap(),
+            published = &mut publishing => panic!("{published:?}"),
+        };
+        let mut far = TcpStream::connect(&server).await.unwrap();
+        tokio::select! {
+            published = publishing => published.unwrap(),
+            copied = copy_bidirectional(&mut near, &mut far) => panic!("{copied:?}"),
+        }
+        (near, far)
+    };
+    let (silent, _far) = publish_on_new_connection().await;
+    let mut byte = [0];
+    tokio::select! {
+        published = publisher.publish(&sent) => panic!("{published:?}"),
+        arrived = silent.peek(&mut byte) => assert_eq!(arrived.unwrap(), 1),
+    }
+    timeout(TIMEOUT, publish_on_new_connection()).await.unwrap();
 }
