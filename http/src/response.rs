@@ -100,7 +100,7 @@ impl StoredResponse {
         let lines = self.headers.split(|byte| *byte == b'\n');
         for line in lines.filter(|line| !line.is_empty()) {
             let colon = line.iter().position(|byte| *byte == b':');
-            let (name, value) = line.split_at(colon.ok_or("a stored header has no name")?);
+            let (name, value) = line.split_at(colon.ok_or("a stored header has no colon")?);
             let value = HeaderValue::from_bytes(&value[1..])?;
             headers.append(HeaderName::from_bytes(name)?, value);
         }

@@ -219,13 +219,12 @@ fn router_ticks() -> u64 {
         .sum()
 }
 
-/// Lists what still exists of the cluster in this folder: mounts, loop devices, processes and named namespaces.
+/// Lists the mounts, loop devices and processes that still refer to this folder.
 fn left_behind(folder: &str) -> Vec<String> {
     let mounts = std::fs::read_to_string("/proc/self/mounts").unwrap();
     let loops = output(Command::new("losetup").args(["--all", "--noheadings", "--output", "NAME,BACK-FILE"]));
-    let named = output(Command::new("ip").arg("netns"));
     let processes = output(Command::new("ps").args(["-e", "-o", "pid,args"]));
-    [mounts, loops, named, processes]
+    [mounts, loops, processes]
         .iter()
         .flat_map(|text| text.lines())
         .filter(|line| line.contains(folder))

@@ -32,10 +32,13 @@ impl Checker for ExactlyOnce {
                 findings.count("effects", 1);
                 let first = applied.entry(effect.transaction).or_default().insert(name);
                 if !first || effect.times != 1 {
-                    let what = format!(
-                        "{name} has applied transaction {} {} times",
-                        effect.transaction, effect.times
-                    );
+                    let what = match first {
+                        true => format!(
+                            "{name} has applied transaction {} {} times",
+                            effect.transaction, effect.times
+                        ),
+                        false => format!("{name} has several effects of transaction {}", effect.transaction),
+                    };
                     findings.violate("applied_again", what, None);
                 }
                 check_effect_was_requested(name, effect, &transactions, &mut findings);
@@ -49,7 +52,7 @@ impl Checker for ExactlyOnce {
             }
         }
         let nameless = UnnamedEffects::of(case, &transactions, &participants);
-        findings.count("effects of keys without an answer", nameless.accounted);
+        findings.count("transactions of keys without an answer", nameless.accounted);
         for (tx, names) in &nameless.unexplained {
             let what = format!(
                 "{tx}: {names:?} have applied an unrequested transaction, or one more than its key allows"
@@ -229,7 +232,7 @@ mod tests {
         run.apply(tx(50), &transfer(3));
         run.apply(tx(51), &transfer(3));
         let findings = run.assert(&ExactlyOnce, &[]);
-        assert_eq!(findings.counted["effects of keys without an answer"], 2);
+        assert_eq!(findings.counted["transactions of keys without an answer"], 2);
         run.apply(tx(52), &transfer(3));
         run.assert(&ExactlyOnce, &["effect_without_request"]);
     }
@@ -263,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn effects_mixed_from_two_requests_are_found() {
+    fn a_refused_request_under_the_same_id_hides_no_partial_commit() {
         let mut run = SyntheticRun::with_transfers();
         let refused = Answer::Aborted("another request".to_owned());
         run.fail(Some(tx(1)), transfer(6), Some(refused));

@@ -16,7 +16,7 @@ const ENCODED: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'%');
 pub(crate) fn write(message: &Message) -> HeaderMap {
     let encode = |value: &str| utf8_percent_encode(value, ENCODED).to_string();
     let mut headers = HeaderMap::new();
-    // Not the message's own id, which another source may also use: the stream would drop that source's message.
+    // The mark adds the source to an id that is not globally unique, or the stream would drop another source's message with that id.
     headers.insert(NATS_MESSAGE_ID, encode(Mark::from(message).id()));
     for (name, value) in message.headers(PREFIX) {
         headers.insert(name, encode(&value));

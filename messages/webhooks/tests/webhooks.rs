@@ -56,22 +56,22 @@ fn request(id: &str, key: &[u8], seconds: i64, payload: &[u8]) -> Vec<u8> {
     [head.as_bytes(), payload].concat()
 }
 
-/// Returns the status and the whole answer.
+/// Returns the status and the whole response.
 async fn send(address: SocketAddr, request: &[u8]) -> (u16, String) {
     let mut connection = TcpStream::connect(address).await.unwrap();
     connection.write_all(request).await.unwrap();
-    let mut answer = String::new();
-    connection.read_to_string(&mut answer).await.unwrap();
-    let status = answer.split(' ').nth(1).unwrap().parse().unwrap();
-    (status, answer)
+    let mut response = String::new();
+    connection.read_to_string(&mut response).await.unwrap();
+    let status = response.split(' ').nth(1).unwrap().parse().unwrap();
+    (status, response)
 }
 
 /// As [`send`], but retries if the content has arrived too late because of a stall of the machine.
 async fn send_whole(address: SocketAddr, request: &[u8]) -> (u16, String) {
     for _ in 0..9 {
-        let answer = send(address, request).await;
-        if answer.0 != 408 {
-            return answer;
+        let response = send(address, request).await;
+        if response.0 != 408 {
+            return response;
         }
     }
     panic!("every attempt timed out with status 408");
@@ -91,10 +91,10 @@ async fn success_means_that_the_message_is_acknowledged() {
     let (address, mut subscriber) = serve(options).await;
     // The sender signs each attempt with a new timestamp.
     let [request, renewed] = [-200, 0].map(|seconds| request("msg_1", KEY, seconds, PAYLOAD));
-    let mut answer = Box::pin(send(address, &request));
+    let mut response = Box::pin(send(address, &request));
     let delivery = tokio::select! {
         delivery = subscriber.receive() => delivery.unwrap(),
-        answer = &mut answer => panic!("{answer:?}"),
+        response = &mut response => panic!("{response:?}"),
     };
     let message = delivery.message.unwrap();
     assert_eq!((&*message.id, &*message.key), ("msg_1", "msg_1"));
@@ -102,21 +102,21 @@ async fn success_means_that_the_message_is_acknowledged() {
     assert_eq!((&*message.kind, &*message.payload), ("payment.settled", PAYLOAD));
 
     assert!(
-        answer.as_mut().now_or_never().is_none(),
+        response.as_mut().now_or_never().is_none(),
         "webhook answered before its acknowledgement"
     );
     subscriber.acknowledge(vec![delivery.receipt]).await.unwrap();
-    assert_eq!(answer.await.0, 204);
+    assert_eq!(response.await.0, 204);
 
     // Dropping the receipt makes the sender retry the request.
-    let (answer, ()) = tokio::join!(send(address, &request), async {
+    let (response, ()) = tokio::join!(send(address, &request), async {
         drop(subscriber.receive().await.unwrap());
     });
-    assert_eq!(answer.0, 503);
-    assert!(answer.1.contains("retry-after: 5"), "{}", answer.1);
-    let (answer, again) = tokio::join!(send(address, &renewed), settle(&mut subscriber));
+    assert_eq!(response.0, 503);
+    assert!(response.1.contains("retry-after: 5"), "{}", response.1);
+    let (response, again) = tokio::join!(send(address, &renewed), settle(&mut subscriber));
     assert_eq!(
-        (answer.0, again),
+        (response.0, again),
         (204, message),
         "a retried webhook must yield the same message, for deduplication"
     );
@@ -145,18 +145,18 @@ async fn requests_without_a_valid_current_signature_are_refused() {
         (request("msg_1", KEY, 0, &[b'x'; 1001]), 413, "too large"),
         (good.replace("POST", "PUT").into(), 405, "POST"),
     ] {
-        let answer = send(address, &request).await;
+        let response = send(address, &request).await;
         assert!(
-            answer.0 == status && answer.1.contains(reason),
-            "{reason}: {answer:?}"
+            response.0 == status && response.1.contains(reason),
+            "{reason}: {response:?}"
         );
     }
     for request in [
         request("msg_3", b"old", 200, PAYLOAD),
         request("msg_4", KEY, 0, &[0xff; 1000]),
     ] {
-        let (answer, _) = tokio::join!(send(address, &request), settle(&mut subscriber));
-        assert_eq!(answer.0, 204);
+        let (response, _) = tokio::join!(send(address, &request), settle(&mut subscriber));
+        assert_eq!(response.0, 204);
     }
     assert!(
         subscriber.receive().now_or_never().is_none(),
@@ -174,8 +174,8 @@ async fn a_secret_needs_no_padding() {
     options.answer_within = Duration::MAX;
     let (address, mut subscriber) = serve(options).await;
     let request = request("msg_1", b"a key", 0, PAYLOAD);
-    let (answer, _) = tokio::join!(send(address, &request), settle(&mut subscriber));
-    assert_eq!(answer.0, 204);
+    let (response, _) = tokio::join!(send(address, &request), settle(&mut subscriber));
+    assert_eq!(response.0, 204);
 }
 
 #[tokio::test]
@@ -187,7 +187,7 @@ async fn the_header_names_of_svix_are_accepted() {
     let request = request.replace("webhook-", "svix-");
     tokio::select! {
         delivery = subscriber.receive() => assert_eq!(delivery.unwrap().message.unwrap().id, "msg_1"),
-        answer = send(address, request.as_bytes()) => panic!("{answer:?}"),
+        response = send(address, request.as_bytes()) => panic!("{response:?}"),
     }
 }
 
@@ -198,15 +198,15 @@ async fn a_challenge_is_answered_with_the_signing_key_and_not_delivered() {
     let options = WebhookOptions::new("payments", [secret(b"old"), secret(&key)]);
     let (address, mut subscriber) = serve(options).await;
     let challenge = "webhook-challenge: 0njH7N3kV5eXPB+/eh+eoA2Ahvz2JgNp0iC/BLOl6yM=";
-    let response = "webhook-challenge-response: v1,2WoO4Z1kjgoudcvk4PX/8LDD6FNJDEUHMtYqZpNx/FA=\r\n";
+    let header = "webhook-challenge-response: v1,2WoO4Z1kjgoudcvk4PX/8LDD6FNJDEUHMtYqZpNx/FA=\r\n";
     for (key, expected) in [(key.as_slice(), (204, true)), (KEY, (401, false))] {
         let request = String::from_utf8(request("msg_1", key, 0, PAYLOAD)).unwrap();
         let request = request.replace("host: shop", &format!("host: shop\r\n{challenge}"));
-        let (status, answer) = tokio::select! {
-            answer = send_whole(address, request.as_bytes()) => answer,
+        let (status, response) = tokio::select! {
+            response = send_whole(address, request.as_bytes()) => response,
             _ = subscriber.receive() => panic!("a challenge was delivered"),
         };
-        assert_eq!((status, answer.contains(response)), expected, "{answer}");
+        assert_eq!((status, response.contains(header)), expected, "{response}");
     }
     assert!(subscriber.receive().now_or_never().is_none());
 }
@@ -221,8 +221,8 @@ async fn a_request_is_refused_before_its_content_arrives() {
     let unsigned = unsigned.replace("webhook-signature", "x-signature").into_bytes();
     for request in [old, unsigned] {
         let head = &request[..request.len() - PAYLOAD.len()];
-        let answer = timeout(TIMEOUT, send(address, head)).await;
-        assert_eq!(answer.unwrap().0, 400);
+        let response = timeout(TIMEOUT, send(address, head)).await;
+        assert_eq!(response.unwrap().0, 400);
     }
 }
 
@@ -250,8 +250,11 @@ async fn requests_of_slow_senders_and_to_slow_consumers_time_out() {
 async fn a_refusal_names_a_stopped_consumer() {
     let (address, subscriber) = serve(WebhookOptions::new("payments", [secret(KEY)])).await;
     drop(subscriber);
-    let answer = send_whole(address, &request("msg_1", KEY, 0, PAYLOAD)).await;
-    assert!(answer.0 == 503 && answer.1.contains("has stopped"), "{answer:?}");
+    let response = send_whole(address, &request("msg_1", KEY, 0, PAYLOAD)).await;
+    assert!(
+        response.0 == 503 && response.1.contains("has stopped"),
+        "{response:?}"
+    );
 }
 
 #[tokio::test]
@@ -282,6 +285,6 @@ async fn a_changed_secret_needs_no_restart() {
         format!("\u{feff}{}\r\n{}\r\n", secret(b"old"), secret(KEY)),
     )
     .unwrap();
-    let (answer, _) = tokio::join!(send(address, &request), settle(&mut subscriber));
-    assert_eq!(answer.0, 204);
+    let (response, _) = tokio::join!(send(address, &request), settle(&mut subscriber));
+    assert_eq!(response.0, 204);
 }

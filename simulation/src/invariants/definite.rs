@@ -40,8 +40,7 @@ struct SubmittedRequest {
     /// The idempotency key, as [`Key::owned`] identifies it.
     key: Option<(u64, bool)>,
     state: RequestState,
-    /// The time of the last attempt.
-    asked_at: Time,
+    last_attempt_at: Time,
     /// Whether the transaction's id was closed at the coordinator that refused the request as a mismatch.
     was_closed: bool,
 }
@@ -158,10 +157,10 @@ impl DefiniteAnswers {
             request_hash,
             key,
             state: RequestState::Open,
-            asked_at: now,
+            last_attempt_at: now,
             was_closed: false,
         });
-        submission.asked_at = now;
+        submission.last_attempt_at = now;
         // A new call, after a call that started nothing.
         if !submission.state.may_have_started() {
             submission.state = RequestState::Open;
@@ -210,7 +209,9 @@ impl DefiniteAnswers {
             RequestState::Open | RequestState::Uncertain | RequestState::Refused => None,
         });
         let ruled_out_before = not_started.max().unwrap_or_default();
-        let mut possible = submitters.iter().filter(|one| one.asked_at >= ruled_out_before);
+        let mut possible = submitters
+            .iter()
+            .filter(|one| one.last_attempt_at >= ruled_out_before);
         if submitters.is_empty() || possible.any(|one| one.state.may_have_started()) {
             return Ok(());
         }

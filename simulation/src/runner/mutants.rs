@@ -3,8 +3,8 @@
 use std::error::Error;
 
 /// The mutants of the protocol. Omitted are those in code that the simulator replaces or lacks: M2, M20 and M26 (the journal), M9 to M11,
-/// M24, M28 and M34 (Raft), M27 (backoff), M30 (faults of real processes), M32 and M33 (a node's tasks and its log), and M36 (holds in
-/// databases).
+/// M24, M28 and M34 (Raft), M30 (faults of real processes), M32 and M33 (a node's tasks and its log), and M36 (holds in databases). M27
+/// (backoff) is left to unit tests.
 #[cfg(feature = "mutants")]
 const PROTOCOL_MUTANTS: [&str; 22] = [
     "M1", "M3", "M4", "M5", "M6", "M7", "M8", "M12", "M13", "M14", "M15", "M16", "M17", "M18", "M19", "M21",
@@ -88,7 +88,7 @@ fn panic_in(stderr_text: &str) -> Option<(u64, String)> {
     Some((seed, what.to_owned()))
 }
 
-/// The number of runs, and the violated rule; None if there was none.
+/// The number of runs, and the violated rule or the panic's location; None if the mutant survived.
 #[cfg(feature = "mutants")]
 fn test_mutant(name: &str, seeds: u64) -> Result<(u64, Option<String>), Box<dyn Error>> {
     let program = std::env::current_exe()?;

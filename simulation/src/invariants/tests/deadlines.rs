@@ -183,7 +183,7 @@ fn a_member_that_received_prepare_is_silent_only_with_a_cause() {
         journal_tail: None,
         lost: 0,
     };
-    let asked_and = |events: &[&Event<'_>]| {
+    let verdict_after_prepare = |events: &[&Event<'_>]| {
         deadline_verdict(|run| {
             run.send_prepare(0, true);
             for event in events {
@@ -191,25 +191,37 @@ fn a_member_that_received_prepare_is_silent_only_with_a_cause() {
             }
         })
     };
-    assert_eq!(asked_and(&[]), RULE, "p1 ignores a delivered Prepare");
-    assert_eq!(asked_and(&[&began]), None, "the resource manager is busy");
+    assert_eq!(verdict_after_prepare(&[]), RULE, "p1 ignores a delivered Prepare");
     assert_eq!(
-        asked_and(&[&began, &done]),
+        verdict_after_prepare(&[&began]),
+        None,
+        "the resource manager is busy"
+    );
+    assert_eq!(
+        verdict_after_prepare(&[&began, &done]),
         RULE,
         "the resource manager has finished"
     );
-    assert_eq!(asked_and(&[&written]), None, "the promise is not on disk");
     assert_eq!(
-        asked_and(&[&written, &Event::Synced { at, upto: 2 }]),
+        verdict_after_prepare(&[&written]),
+        None,
+        "the promise is not on disk"
+    );
+    assert_eq!(
+        verdict_after_prepare(&[&written, &Event::Synced { at, upto: 2 }]),
         None,
         "only earlier records are on disk"
     );
     assert_eq!(
-        asked_and(&[&written, &Event::Synced { at, upto: 3 }]),
+        verdict_after_prepare(&[&written, &Event::Synced { at, upto: 3 }]),
         RULE,
         "the promise is on disk"
     );
-    assert_eq!(asked_and(&[&crashed]), None, "the call is lost with the process");
+    assert_eq!(
+        verdict_after_prepare(&[&crashed]),
+        None,
+        "the call is lost with the process"
+    );
 }
 
 #[test]
@@ -245,13 +257,13 @@ fn a_delivered_vote_counts_unless_its_generation_is_not_registered() {
 
 #[test]
 fn prepare_is_resent_for_a_superseded_vote() {
-    let voted_before = |asked_again| {
+    let voted_before = |is_retried| {
         deadline_verdict(|run| {
             run.send_prepare(0, true);
             run.send_reply(0, &yes_of(1), true);
             run.receive_vote(0);
             run.start_voting(false);
-            if asked_again {
+            if is_retried {
                 run.send_prepare(0, false);
             }
         })
