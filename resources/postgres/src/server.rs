@@ -45,7 +45,8 @@ pub(crate) struct Server {
     for_heartbeats: Pool<TokioPostgres>,
 }
 
-pub(crate) const READ_ONLY: &str = "the server is a standby or a demoted primary, and is read-only";
+pub(crate) const READ_ONLY: &str =
+    "the server is a standby or a demoted primary, or default_transaction_read_only is on";
 
 /// The server's reply to a statement.
 type QueryResult = Result<Vec<SimpleQueryRow>, tokio_postgres::Error>;

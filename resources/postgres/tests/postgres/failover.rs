@@ -44,8 +44,7 @@ impl Servers {
     }
 
     async fn wait_for_standby(&self) {
-        let has_all =
-            "select count(*) = 1 and bool_and(replay_lsn >= pg_current_wal_lsn()) from pg_stat_replication";
+        let has_all = "select count(*) = 1 and bool_and(coalesce(replay_lsn >= pg_current_wal_lsn(), false)) from pg_stat_replication";
         self.world.wait_until(has_all).await;
     }
 
@@ -89,13 +88,13 @@ impl Servers {
         standby
     }
 
-    /// Kills the primary, and promotes the standby.
-    async fn fail_over(mut self) -> (PostgresServer, World) {
+    /// Kills the primary, and promotes the standby. Returns both servers, because another test could otherwise take the primary's port.
+    async fn fail_over(mut self) -> ([PostgresServer; 2], World) {
         self.primary.kill().unwrap();
         let standby = connect(&self.standby.url("postgres")).await;
         standby.batch_execute("select pg_promote()").await.unwrap();
         let client = connect(&self.world.url).await;
-        (self.standby, World { client, ..self.world })
+        ([self.primary, self.standby], World { client, ..self.world })
     }
 }
 
@@ -138,7 +137,7 @@ async fn a_promoted_standby_keeps_replicated_promises() {
         wait_for_promise(process).await;
     }
     servers.wait_for_standby().await;
-    let (_server, world) = servers.fail_over().await;
+    let (_servers, world) = servers.fail_over().await;
     let unlock = "select pg_advisory_unlock(85)";
     elsewhere.client.batch_execute(unlock).await.unwrap();
     assert_eq!(submitted.await.unwrap().unwrap(), Decision::Commit);
@@ -173,7 +172,7 @@ async fn an_unacknowledged_commit_is_repeated_on_a_promoted_standby() {
     elsewhere.client.batch_execute(unlock).await.unwrap();
     assert_eq!(submitted.await.unwrap().unwrap(), Decision::Commit);
     servers.world.wait_until("select count(*) = 1 from seats").await;
-    let (_server, world) = servers.fail_over().await;
+    let (_servers, world) = servers.fail_over().await;
     take_seats(&shop, &["uncommitted"], 2..3).await;
     world.wait_until("select count(*) = 2 from seats").await;
     for process in [sharing, other] {
@@ -205,7 +204,7 @@ async fn a_stale_promoted_standby_is_refused() {
     let slow = Script::new(&[&wait_for_lock(86)]);
     let undecided = submit(&shop, &[("with_folder", &seat(9)), ("not_behind", &slow)]);
     wait_for_promise(&alone).await;
-    let (_server, world) = servers.fail_over().await;
+    let (_servers, world) = servers.fail_over().await;
     let reason = why_stopped(&sharing).await;
     assert!(matches!(reason, StopReason::Outdated { .. }), "{reason}");
     let next = Process::start_unregistered(&url, shop.without_folder("sharing", 4)).await;
