@@ -6,11 +6,9 @@
 use std::io;
 use std::ops::Deref;
 
+use mysql_async::consts::StatusFlags;
 use mysql_async::prelude::Queryable as _;
-use mysql_async::{Conn, DriverError, Error, Params, QueryResult, Row, TextProtocol};
-
-const UNUSABLE: &str =
-    "the connection is closed, or a statement on it was cancelled in flight; connect again";
+use mysql_async::{Conn, Error, Params, Row};
 
 /// A connection that this library shares with a service's code.
 #[doc(hidden)]
@@ -61,46 +59,49 @@ impl CheckedConnection {
     /// Runs statements of this library, and returns all their rows. Fails if the reply belongs to a service's statement; the server may
     /// still run these statements then.
     pub async fn run(&mut self, statements: &str) -> Result<Vec<Row>, Error> {
-        if self.replies == Replies::InStep {
-            return all_rows(self.usable()?.query_iter(statements).await?).await;
-        }
-        self.usable()?;
-        // The echo comes first, so that it also vouches for the error of a later statement.
-        let echo = Echo::new();
-        self.replies = Replies::Lagging;
-        let sent = self
-            .connection
-            .query_iter(format!("select {} limit 1; {statements}", echo.0));
-        let mut results = sent.await.map_err(in_place_of_echo)?;
-        echo.check(results.collect().await.map_err(in_place_of_echo)?.first())?;
-        self.replies = Replies::InStep;
-        all_rows(results).await
+        let was_open = self.status_has_transaction();
+        let reply = all_rows(self.usable()?, statements).await;
+        self.confirm(was_open, reply).await
     }
 
-    /// Runs statements as one prepared compound statement, and returns a row with `columns`. Fails like [`run`](Self::run).
-    pub(crate) async fn run_compound(
-        &mut self,
-        statements: &str,
-        columns: &[&str],
-        values: Params,
-    ) -> Result<Row, Error> {
-        let echo = Echo::new();
-        let columns: String = columns.iter().flat_map(|column| [column, ", "]).collect();
-        let compound = format!("begin not atomic {statements}; select {columns}? limit 1; end");
-        let mut values = values.into_values(None).map_err(DriverError::from)?;
-        values.push(echo.0.into());
-        let row: Option<Row> = match self.usable()?.exec_first(compound, values).await {
-            Err(error @ Error::Server(_)) => {
-                // The error may be the reply to a service's statement.
-                self.run("do 0").await?;
-                return Err(error);
-            }
-            reply => reply?,
+    /// Like [`run`](Self::run), for one prepared statement.
+    pub(crate) async fn run_prepared(&mut self, statement: &str, values: Params) -> Result<Vec<Row>, Error> {
+        let was_open = self.status_has_transaction();
+        let reply = self.usable()?.exec(statement, values).await;
+        self.confirm(was_open, reply).await
+    }
+
+    /// Returns the reply if it is the library's own. A reply that ends the open transaction needs no echo, because a service must not end
+    /// that transaction. So most commits and rollbacks take no further round trip.
+    async fn confirm<T>(&mut self, was_open: Option<bool>, reply: Result<T, Error>) -> Result<T, Error> {
+        if self.replies != Replies::Unconfirmed || self.connection.is_disconnected() {
+            return reply;
+        }
+        let has_ended =
+            reply.is_ok() && (was_open, self.status_has_transaction()) == (Some(true), Some(false));
+        self.replies = match has_ended || self.returns_echo().await {
+            true => Replies::InStep,
+            false => Replies::Lagging,
         };
-        self.replies = Replies::Lagging;
-        echo.check(row.as_ref())?;
-        self.replies = Replies::InStep;
-        row.ok_or_else(unusable)
+        self.usable()?;
+        reply
+    }
+
+    /// Whether a transaction is open, according to the last reply. None after an error.
+    fn status_has_transaction(&self) -> Option<bool> {
+        let status = self.connection.last_ok_packet()?.status_flags();
+        Some(status.contains(StatusFlags::SERVER_STATUS_IN_TRANS))
+    }
+
+    /// Whether a query for a random number returns it.
+    async fn returns_echo(&mut self) -> bool {
+        let number: u64 = rand::random();
+        // The limit overrides a `sql_select_limit` that the service may have set.
+        let reply = self
+            .connection
+            .query_first::<Row, _>(format!("select {number} limit 1"))
+            .await;
+        matches!(reply, Ok(Some(row)) if row.get_opt(0) == Some(Ok(number)))
     }
 
     /// The connection, if another SQL transaction may use it.
@@ -123,33 +124,8 @@ impl Deref for CheckedConnection {
     }
 }
 
-/// A random number that the server returns with statements of this library, which shows that the reply is theirs. Its query needs a limit,
-/// because the service may have set `sql_select_limit`.
-struct Echo(u64);
-
-impl Echo {
-    fn new() -> Self {
-        Self(rand::random::<u64>() >> 1)
-    }
-
-    /// Fails unless the row's last column is the number.
-    fn check(&self, row: Option<&Row>) -> Result<(), Error> {
-        match row.and_then(|row| row.get_opt::<u64, _>(row.len().checked_sub(1)?)) {
-            Some(Ok(number)) if number == self.0 => Ok(()),
-            _ => Err(unusable()),
-        }
-    }
-}
-
-/// An error of the server that arrives in place of the echo says nothing about the statements.
-fn in_place_of_echo(error: Error) -> Error {
-    match error {
-        Error::Server(error) => io::Error::other(format!("{UNUSABLE} ({error})")).into(),
-        error => error,
-    }
-}
-
-async fn all_rows(mut results: QueryResult<'_, '_, TextProtocol>) -> Result<Vec<Row>, Error> {
+async fn all_rows(connection: &mut Conn, statements: &str) -> Result<Vec<Row>, Error> {
+    let mut results = connection.query_iter(statements).await?;
     let mut rows = Vec::new();
     while !results.is_empty() {
         rows.extend(results.collect::<Row>().await?);
@@ -159,5 +135,6 @@ async fn all_rows(mut results: QueryResult<'_, '_, TextProtocol>) -> Result<Vec<
 }
 
 fn unusable() -> Error {
-    io::Error::other(UNUSABLE).into()
+    io::Error::other("the connection is closed, or a statement on it was cancelled in flight; connect again")
+        .into()
 }

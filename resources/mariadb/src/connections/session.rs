@@ -95,23 +95,25 @@ impl Session {
     /// Also begins the next SQL transaction: it disables autocommit and sets a savepoint. An idle connection with such a transaction holds
     /// no locks.
     pub(crate) async fn commit(&mut self, change: &str, values: Params) -> Result<(), Failure> {
-        self.commit_then(change, &[], values).await.map(drop)
+        self.commit_then(change, None, values).await.map(drop)
     }
 
-    /// Like [`commit`](Self::commit), and evaluates `columns` after the commit. They must not read a table, because the next SQL
-    /// transaction would inherit their snapshot.
+    /// Like [`commit`](Self::commit), and returns the rows of the query in `then`, which follows the commit. The query must not read a
+    /// table, because the next SQL transaction would inherit its snapshot.
     pub(crate) async fn commit_then(
         &mut self,
         change: &str,
-        columns: &[&str],
+        then: Option<&str>,
         values: Params,
-    ) -> Result<Row, Failure> {
+    ) -> Result<Vec<Row>, Failure> {
         // Sets `autocommit` again, because the operation may have changed it.
-        let commit = format!("{RELEASE_GUARD}; {change}; commit; set autocommit = 0; {SET_GUARD}");
-        let committed = self.connection()?.run_compound(&commit, columns, values).await;
-        let row = committed.map_err(Failure::of_commit)?;
+        let begin = format!("set autocommit = 0; {SET_GUARD}");
+        let then = then.map_or_else(String::new, |query| format!("{query}; "));
+        let commit = format!("begin not atomic {RELEASE_GUARD}; {change}; commit; {begin}; {then}end");
+        let committed = self.connection()?.run_prepared(&commit, values).await;
+        let rows = committed.map_err(Failure::of_commit)?;
         self.lease.has_begun = true;
-        Ok(row)
+        Ok(rows)
     }
 
     /// Runs a statement of this library, and returns the number of rows that it changed. A statement with values is prepared.

@@ -176,8 +176,8 @@ pub(crate) fn promise(names: &Names, liveness: &LivenessLock, latest_rows: &str)
     )
 }
 
-/// The columns to select after the commit of a [`promise`]: the first is the promise's position, the second unlocks the branch.
-pub(crate) const AFTER_PROMISE: &[&str] = &["last_insert_id()", "release_lock(?)"];
+/// Runs after the commit of a [`promise`]: reads the promise's position, and unlocks the branch.
+pub(crate) const AFTER_PROMISE: &str = "select last_insert_id(), release_lock(?)";
 
 /// The parameters of [`promise`], followed by the parameter of [`AFTER_PROMISE`].
 pub(crate) fn promise_values(

@@ -248,13 +248,13 @@ impl ReservationJournal {
         let promise = tables::promise(self.database.names(), &liveness, session.latest_rows());
         let values =
             tables::promise_values(self.database.names(), transaction, request, [&record, &operation]);
-        let promising = session.commit_then(&promise, tables::AFTER_PROMISE, values);
+        let promising = session.commit_then(&promise, Some(tables::AFTER_PROMISE), values);
         let promised = with_timeout(promising).await?;
         let reason = match promised {
-            Ok(row) => {
-                let position = row
-                    .get(0)
-                    .ok_or_else(|| unavailable("the reply to the promise has no position"))?;
+            Ok(rows) => {
+                let position = rows.first().and_then(|row| row.get(0));
+                let position =
+                    position.ok_or_else(|| unavailable("the reply to the promise has no position"))?;
                 call.finish(None);
                 session.end();
                 return Ok(Promise::Yes(

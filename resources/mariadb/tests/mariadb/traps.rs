@@ -328,6 +328,25 @@ async fn a_lagging_confirm_is_applied_once_and_its_connection_is_not_reused() {
 }
 
 #[tokio::test]
+async fn an_ordinary_commit_needs_no_echo() {
+    let world = World::new("no_echo").await;
+    let mut options = world.options();
+    (options.connections, options.finishing_connections) = (1, 1);
+    let manager = world.reserving_with(options).await;
+    let count = "insert into sold select concat(connection_id(), ' ', variable_value) from information_schema.session_status \
+                 where variable_name = 'Com_select'";
+    let mut script = Script::new(&[count]);
+    script.confirm = script.reserve.clone();
+    for number in 1..=5 {
+        let redo = yes(&manager, number, script.bytes()).await;
+        commit(&manager, number, redo).await;
+    }
+    // An echo after each commit would make all ten rows differ. The periodic sweep adds a few queries, too.
+    let counts: Vec<String> = world.rows("select distinct * from sold").await;
+    assert!(counts.len() < 7, "{counts:?}");
+}
+
+#[tokio::test]
 async fn errors_are_classified_behind_a_transparent_wrapper() {
     let world = World::new("transparent").await;
     let manager = connect_xa(world.options()).await;
