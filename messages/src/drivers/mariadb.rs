@@ -164,6 +164,8 @@ impl Connection for MariaDbConnection {
     }
 
     async fn begin(&mut self) -> Result<(), BoxError> {
+        // Outside of this transaction the service may end its own, so a reply's status proves nothing.
+        self.connection.check_replies().await?;
         let begin = if self.has_begun { BEGIN_AGAIN } else { BEGIN };
         self.has_begun = true;
         self.has_failed = false;

@@ -1,6 +1,7 @@
 //! Consumers with an unreliable broker in memory.
 
 mod broker;
+mod cancelled_statements;
 mod consumers;
 mod crashing_database;
 mod dead_letters;

@@ -72,19 +72,27 @@ impl CheckedConnection {
     }
 
     /// Returns the reply if it is the library's own. A reply that ends the open transaction needs no echo, because a service must not end
-    /// that transaction. So most commits and rollbacks take no further round trip.
+    /// that transaction. So most commits and rollbacks take no further round trip, but `XA END` and `XA PREPARE` do.
     async fn confirm<T>(&mut self, was_open: Option<bool>, reply: Result<T, Error>) -> Result<T, Error> {
-        if self.replies != Replies::Unconfirmed || self.connection.is_disconnected() {
+        if self.connection.is_disconnected() {
             return reply;
         }
-        let has_ended =
-            reply.is_ok() && (was_open, self.status_has_transaction()) == (Some(true), Some(false));
-        self.replies = match has_ended || self.returns_echo().await {
-            true => Replies::InStep,
-            false => Replies::Lagging,
-        };
-        self.usable()?;
+        if reply.is_ok() && (was_open, self.status_has_transaction()) == (Some(true), Some(false)) {
+            self.replies = Replies::InStep;
+        }
+        self.check_replies().await?;
         reply
+    }
+
+    /// Fails if the replies lag. Takes a round trip if the service has had the connection since the last check.
+    pub async fn check_replies(&mut self) -> Result<(), Error> {
+        if self.replies == Replies::Unconfirmed && self.is_usable() {
+            self.replies = match self.returns_echo().await {
+                true => Replies::InStep,
+                false => Replies::Lagging,
+            };
+        }
+        self.usable().map(drop)
     }
 
     /// Whether a transaction is open, according to the last reply. None after an error.
@@ -96,10 +104,10 @@ impl CheckedConnection {
     /// Whether a query for a random number returns it.
     async fn returns_echo(&mut self) -> bool {
         let number: u64 = rand::random();
-        // The limit overrides a `sql_select_limit` that the service may have set.
+        // The cast and the limit override a `character_set_results` and a `sql_select_limit` that the service may have set.
         let reply = self
             .connection
-            .query_first::<Row, _>(format!("select {number} limit 1"))
+            .query_first::<Row, _>(format!("select cast({number} as binary) limit 1"))
             .await;
         matches!(reply, Ok(Some(row)) if row.get_opt(0) == Some(Ok(number)))
     }

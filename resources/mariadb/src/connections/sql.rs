@@ -16,7 +16,8 @@ use super::checked::CheckedConnection;
 ///
 /// If the future of a statement is dropped before its reply, as by `timeout` or `select!`, the operation has to return: the driver would
 /// give that reply to the next statement. The library then closes the connection, and never votes Yes. If further statements use the
-/// same borrow of the [`Conn`], it notices only after its own commit, so the operation's work may take effect.
+/// same borrow of the [`Conn`], it notices only after its own commit, so the operation's work may take effect. It does
+/// not notice at all if the last of them ends the transaction.
 pub struct Sql {
     pub(crate) connection: OwnedMutexGuard<CheckedConnection>,
     pub(crate) transaction: TransactionId,
