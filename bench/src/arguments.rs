@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use bench::against::MIN_PAIRS;
+use bench::program_comparison::MIN_PAIRS;
 use bench::single_point::SinglePoint;
 use bench::{BankConfig, DatabaseUrl, MAX_MEMBERS, PaymentMode, PoolSizes, Size, Storage};
 use clap::{ArgGroup, Args, Parser, Subcommand};

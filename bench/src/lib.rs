@@ -17,8 +17,8 @@ mod run;
 mod summary;
 mod system;
 
-pub mod against;
-pub mod retained;
+pub mod program_comparison;
+pub mod retention_cost;
 pub mod single_point;
 pub mod sql_comparison;
 

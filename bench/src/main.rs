@@ -7,8 +7,8 @@ use std::fs;
 use std::io::{self, Write as _};
 use std::process::ExitCode;
 
-use bench::against::Comparison;
-use bench::{ClusterSettings, Plan, Storage, folder_on_disk, retained, single_point, sql_comparison};
+use bench::program_comparison::Comparison;
+use bench::{ClusterSettings, Plan, Storage, folder_on_disk, retention_cost, single_point, sql_comparison};
 use clap::Parser as _;
 use local_processes::{end_with_parent, open_log};
 use serde::Serialize;
@@ -99,7 +99,7 @@ async fn run(arguments: Arguments) -> Result<(), AnyError> {
         return print(&single_point::measure(&settings, one).await?, arguments.json);
     }
     if let Some(decisions) = arguments.retained {
-        let retained = retained::measure(&settings, decisions, plan.turns, progress).await?;
+        let retained = retention_cost::measure(&settings, decisions, plan.turns, progress).await?;
         return print(&retained, arguments.json);
     }
     if settings.storage != Storage::Journal {

@@ -5,7 +5,7 @@
 //! | `Unknown` | nothing is known of the transaction | yes |
 //! | `Joining` | the resource manager works on an operation that the application sent | yes |
 //! | `Joined` | that work is done and held; no vote was requested | yes |
-//! | `Interrupted` | as `Joining`, but the branch will abort | it does |
+//! | `Interrupted` | as `Joining`, but the branch aborts, unless another process has promised | it does |
 //! | `Preparing` | the resource manager works on the operation, or votes on joined work | yes |
 //! | `Cancelling` | as `Preparing`, but an Abort has arrived | it does |
 //! | `Promising` | the resource manager could commit; the Prepared record is not durable yet | yes |
@@ -72,7 +72,7 @@ impl Branch {
         self.transaction
     }
 
-    /// The state that the inputs so far have led to.
+    /// The current phase: see the module's table.
     pub fn phase(&self) -> &Phase {
         &self.phase
     }

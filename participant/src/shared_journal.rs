@@ -29,7 +29,7 @@ pub type JournalFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, ResourceEr
 /// journal's position before any promise is made in that generation (R11).
 pub trait SharedJournal: Send + Sync + 'static {
     /// Heartbeat of this process, which serves at this address. Returns the state that all processes share. Called every second.
-    fn attend<'a>(&'a self, address: &'a str) -> JournalFuture<'a, SharedState>;
+    fn heartbeat<'a>(&'a self, address: &'a str) -> JournalFuture<'a, SharedState>;
 
     /// Records that the cluster has confirmed this generation. No transaction is promised before that.
     fn confirm(&self, generation: Generation, identity: Option<ClusterIdentity>) -> JournalFuture<'_, ()>;

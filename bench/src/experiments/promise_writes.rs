@@ -57,7 +57,7 @@ async fn count_on_postgres(url: &str) -> Result<i64, BoxError> {
     let journal = bank
         .shared_journal()
         .ok_or("the bank has no journal in its database")?;
-    let standing = journal.attend(UNUSED_ADDRESS).await?;
+    let standing = journal.heartbeat(UNUSED_ADDRESS).await?;
     journal.confirm(standing.witness.generation, None).await?;
     for (transaction, change) in changes() {
         prepare(&bank, transaction, change).await?;

@@ -33,7 +33,7 @@ pub(super) const ALL: [(&str, Unit, &str); 6] = [
     ),
 ];
 
-/// Called once, at the start of the process.
+/// Called when the exporter starts; that time stands for the start of the process.
 pub(crate) fn describe_process() {
     for (name, unit, meaning) in ALL {
         metrics::describe_gauge!(name, unit, meaning);

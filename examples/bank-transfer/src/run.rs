@@ -257,13 +257,13 @@ async fn run_and_audit(
     )?;
 
     progress.show_step("waiting for open transactions to finish");
-    let at_rest = async || {
+    let quiescent = async || {
         observer
-            .at_rest()
+            .check_quiescent()
             .await
             .inspect_err(|what| progress.show_step(what))
     };
-    cluster.wait_until_ready(REST_TIMEOUT, at_rest).await?;
+    cluster.wait_until_ready(REST_TIMEOUT, quiescent).await?;
     let end = SystemClock.now();
     let left_prepared = left_prepared(&databases, progress).await?;
     progress.show_step("audit");

@@ -88,8 +88,8 @@ impl RunClient {
 
     /// Waits until no service has holds.
     pub async fn until_at_rest(&self, cluster: &mut Cluster) -> Result<(), RunError> {
-        let at_rest = |status: &GetStatusReply| status.registered && status.holding + status.in_flight == 0;
-        self.until("a service still has holds", cluster, at_rest).await
+        let quiescent = |status: &GetStatusReply| status.registered && status.holding + status.in_flight == 0;
+        self.until("a service still has holds", cluster, quiescent).await
     }
 
     async fn until(

@@ -181,7 +181,7 @@ impl Cluster {
         let said = self.reply_log(member);
         let with = (certificate, database);
         let mut arguments = participant_arguments(member, addresses, data, &said, &self.addresses, with);
-        if self.is_without_folder(member) {
+        if self.has_shared_journal(member) {
             arguments.push("--without-folder".to_owned());
         }
         arguments.extend(

@@ -20,20 +20,22 @@ const NEXT_PORT: u16 = 2;
 
 impl Cluster {
     /// Whether a participant keeps its journal in its database, and has two processes.
-    pub fn is_without_folder(&self, member: Member) -> bool {
+    pub fn has_shared_journal(&self, member: Member) -> bool {
         self.settings.without_folders && self.databases.contains_key(&member)
     }
 
     /// The participants with a second process.
     fn with_second_process(&self) -> Vec<Member> {
         let members = self.with_databases().into_iter();
-        members.filter(|member| self.is_without_folder(*member)).collect()
+        members
+            .filter(|member| self.has_shared_journal(*member))
+            .collect()
     }
 
     /// Starts the second process of a participant, if it has one, with its current arguments. If that process is still running, kills it
     /// first.
     pub fn start_second(&mut self, member: Member) -> Result<(), ClusterError> {
-        if !self.is_without_folder(member) {
+        if !self.has_shared_journal(member) {
             return Ok(());
         }
         let second = SecondProcess(member);
@@ -95,7 +97,7 @@ impl Cluster {
     /// New connections to all processes of a participant, in this role.
     pub fn channels(&self, caller: &Caller, member: Member) -> Result<Vec<Channel>, BadAddress> {
         let first = self.addresses.of(member);
-        let second = self.is_without_folder(member).then(|| second_address(first));
+        let second = self.has_shared_journal(member).then(|| second_address(first));
         let addresses = [Some(first.to_owned()), second].into_iter().flatten();
         let connect = |address: String| self.connections().channel(caller, member, &address);
         addresses.map(connect).collect()

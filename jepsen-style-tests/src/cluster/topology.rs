@@ -81,7 +81,7 @@ impl Topology {
         let mut builder = Builder::new_multi_thread();
         builder.enable_all().thread_name("clients");
         if let Self::Namespaces(network) = self {
-            let enter = network.entrance(Host::Clients)?;
+            let enter = network.make_namespace_hook(Host::Clients)?;
             builder.on_thread_start(move || {
                 if let Err(error) = enter() {
                     // A thread outside the namespace cannot connect, so the run fails. This log line has the cause.

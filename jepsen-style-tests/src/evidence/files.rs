@@ -57,8 +57,8 @@ pub fn add_files(evidence: &mut Evidence, cluster: &mut Cluster) {
             continue;
         }
         let found = evidence.participants.entry(member.to_string()).or_default();
-        let is_without_folder = cluster.is_without_folder(member);
-        if !is_without_folder
+        let has_shared_journal = cluster.has_shared_journal(member);
+        if !has_shared_journal
             && let Err(error) = journal::read(&data.join("participant").join("journal"), found)
         {
             found.journal_whole = false;
@@ -68,7 +68,7 @@ pub fn add_files(evidence: &mut Evidence, cluster: &mut Cluster) {
         let has_database = cluster.database(member).is_some();
         match reply_log::read(&cluster.reply_log(member)) {
             Ok(replies) => {
-                if is_without_folder {
+                if has_shared_journal {
                     found.starts = replies.starts;
                     journal::add_logged_records(replies.records, found);
                 }

@@ -129,7 +129,10 @@ impl Network {
     }
 
     /// A function that moves the calling thread into a host's namespace permanently. With proxies, it does nothing.
-    pub fn entrance(&self, host: Host) -> io::Result<impl Fn() -> io::Result<()> + Send + Sync + use<>> {
+    pub fn make_namespace_hook(
+        &self,
+        host: Host,
+    ) -> io::Result<impl Fn() -> io::Result<()> + Send + Sync + use<>> {
         let namespace = match &self.backend {
             NetworkBackend::Router { .. } => Some(Arc::clone(self.namespace(host)?)),
             NetworkBackend::Proxies(_) => None,

@@ -142,9 +142,9 @@ impl SharedJournal for RecordingJournal {
         })
     }
 
-    fn attend<'a>(&'a self, address: &'a str) -> JournalFuture<'a, SharedState> {
+    fn heartbeat<'a>(&'a self, address: &'a str) -> JournalFuture<'a, SharedState> {
         Box::pin(async move {
-            let state = self.journal.attend(address).await?;
+            let state = self.journal.heartbeat(address).await?;
             let start = state.witness.generation.starts();
             if self.start.swap(start, Ordering::Relaxed) != start {
                 self.replies.note_start(start);

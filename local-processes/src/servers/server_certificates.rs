@@ -20,13 +20,13 @@ openssl req -x509 $own -out authority.crt
 # OpenSSL 3.2 and later need the option for version 1, which earlier releases lack.
 openssl req -x509v1 -config /dev/null $own -out version1.crt 2>/dev/null || openssl x509 -req -in server.csr -signkey server.key -out version1.crt
 chmod a+r authority.crt version1.crt
-mkdir trusted mutual strange
-cp root.crt trusted/ca.crt; cp other.crt strange/ca.crt
+mkdir trusted mutual untrusted
+cp root.crt trusted/ca.crt; cp other.crt untrusted/ca.crt
 cp root.crt mutual/ca.crt; cp client.crt mutual/tls.crt; cp client.key mutual/tls.key
 "#;
 
 /// Makes the files `root.crt`, `server.crt` and `server.key` for a server at `localhost`, and folders for its clients: `trusted` has the
-/// root CA, `mutual` also has a client certificate, and `strange` has only an unrelated CA. `authority.crt` and `version1.crt` are
+/// root CA, `mutual` also has a client certificate, and `untrusted` has only an unrelated CA. `authority.crt` and `version1.crt` are
 /// self-signed certificates for the server's key that rustls refuses.
 pub fn make_certificates(folder: &Path) -> Result<(), ServerError> {
     let mut script = Command::new("/bin/sh");

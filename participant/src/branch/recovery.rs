@@ -53,7 +53,7 @@ impl BranchRecovery {
     ) -> Option<Result<Vec<TransactionId>, StartError>> {
         if let Some(shared) = self.calls.shared() {
             // The database keeps the holds, and other running processes may serve the promises.
-            let state = self.calls.attend(shared, &self.options.address).await?;
+            let state = self.calls.heartbeat(shared, &self.options.address).await?;
             shared.update_progress(&state);
             self.branches.raise_watermark(state.closed);
             return Some(Ok(Vec::new()));

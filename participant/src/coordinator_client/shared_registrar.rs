@@ -175,7 +175,7 @@ impl SharedRegistrar {
     /// the journal stops the participant (R10).
     async fn send_heartbeat(&self) -> Option<SharedState> {
         let participant = &self.options.name;
-        let state = match self.shared.journal.attend(&self.options.address).await {
+        let state = match self.shared.journal.heartbeat(&self.options.address).await {
             Ok(state) => state,
             Err(ResourceError::Failed { source }) => return self.supervisor.fail_stop(source),
             Err(error) => {

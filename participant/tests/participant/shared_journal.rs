@@ -101,7 +101,7 @@ impl Journal {
 }
 
 impl SharedJournal for Journal {
-    fn attend<'a>(&'a self, address: &'a str) -> JournalFuture<'a, SharedState> {
+    fn heartbeat<'a>(&'a self, address: &'a str) -> JournalFuture<'a, SharedState> {
         self.answer(|state| {
             self.heartbeats.fetch_add(1, Ordering::Relaxed);
             state.witness.position.0 += u64::from(self.is_busy.load(Ordering::Relaxed));

@@ -26,9 +26,9 @@ pub enum Initiators {}
 pub struct InitiatorCall {
     /// What the initiator asks the coordinator to do.
     pub call: Call,
-    /// When the caller stops waiting.
+    /// The caller's deadline.
     pub until: Instant,
-    /// Where the call belongs in a distributed trace.
+    /// The caller's trace context.
     pub trace: Option<TraceContext>,
 }
 

@@ -40,8 +40,8 @@ impl SharedJournal for PromiseLog {
         })
     }
 
-    fn attend<'a>(&'a self, address: &'a str) -> JournalFuture<'a, SharedState> {
-        self.inner.attend(address)
+    fn heartbeat<'a>(&'a self, address: &'a str) -> JournalFuture<'a, SharedState> {
+        self.inner.heartbeat(address)
     }
 
     fn confirm(&self, generation: Generation, identity: Option<ClusterIdentity>) -> JournalFuture<'_, ()> {

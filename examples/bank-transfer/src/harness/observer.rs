@@ -136,7 +136,7 @@ impl Observer {
     }
 
     /// Ok if all processes answer and no transaction is in flight or in doubt. The error names the first unmet condition.
-    pub async fn at_rest(&self) -> Result<(), String> {
+    pub async fn check_quiescent(&self) -> Result<(), String> {
         for &node in self.coordinators.keys() {
             if self.status(node).await.is_none() {
                 return Err(format!("{} does not answer", Role::Coordinator(node)));

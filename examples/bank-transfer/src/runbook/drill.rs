@@ -84,8 +84,8 @@ impl Drill<'_> {
     /// Waits until all transactions have ended everywhere.
     pub(super) async fn until_at_rest(&mut self) -> Result<(), Problem> {
         let observer = self.deployment.observer()?;
-        let at_rest = async || observer.at_rest().await;
-        Ok(self.deployment.until(at_rest).await?)
+        let quiescent = async || observer.check_quiescent().await;
+        Ok(self.deployment.until(quiescent).await?)
     }
 
     /// Shuts a bank down gracefully. Its count of violations is saved first, because a restart resets it.

@@ -119,7 +119,7 @@ impl Fault for ManualRollback {
 fn with_prepared(cluster: &Cluster) -> Vec<Member> {
     let prepares = |member: &Member| {
         let product = cluster.database(*member).map(Database::product);
-        product == Some(Product::Postgres) || !cluster.is_without_folder(*member)
+        product == Some(Product::Postgres) || !cluster.has_shared_journal(*member)
     };
     cluster.with_databases().into_iter().filter(prepares).collect()
 }

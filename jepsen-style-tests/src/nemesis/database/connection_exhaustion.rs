@@ -7,7 +7,7 @@ use futures::future::BoxFuture;
 use rand::Rng as _;
 use rand::rngs::StdRng;
 
-use super::{Fault, FaultEffect, HEALTHY_TIMEOUT, NemesisError, one};
+use super::{Fault, FaultEffect, HEALTHY_TIMEOUT, NemesisError, pick_member};
 use crate::cluster::{Cluster, ForeignConnections, Member};
 
 /// How many times the fault terminates the participant's connections, so that other programs take their slots.
@@ -34,7 +34,7 @@ impl Fault for ConnectionExhaustion {
         random: &'a mut StdRng,
     ) -> BoxFuture<'a, Result<String, NemesisError>> {
         async move {
-            let member = one(cluster, random)?;
+            let member = pick_member(cluster, random)?;
             let foreign = cluster.at_database(member, |database| database.take_connections())?;
             for _ in 0..ROUNDS {
                 tokio::time::sleep(PAUSE).await;

@@ -7,7 +7,7 @@ use futures::future::BoxFuture;
 use rand::Rng as _;
 use rand::rngs::StdRng;
 
-use super::{Fault, FaultEffect, HEALTHY_TIMEOUT, NemesisError, one};
+use super::{Fault, FaultEffect, HEALTHY_TIMEOUT, NemesisError, pick_member};
 use crate::cluster::Cluster;
 
 /// Time between two rounds: about the duration of a few transactions.
@@ -33,7 +33,7 @@ impl Fault for ConnectionLoss {
         random: &'a mut StdRng,
     ) -> BoxFuture<'a, Result<String, NemesisError>> {
         async move {
-            let member = one(cluster, random)?;
+            let member = pick_member(cluster, random)?;
             let rounds = random.random_range(3..20);
             self.ended = 0;
             for _ in 0..rounds {

@@ -11,7 +11,7 @@ use rand::Rng as _;
 use rand::rngs::StdRng;
 use tokio::time::{Instant, sleep};
 
-use super::{Fault, FaultEffect, HEALTHY_TIMEOUT, NemesisError, one};
+use super::{Fault, FaultEffect, HEALTHY_TIMEOUT, NemesisError, pick_member};
 use crate::cluster::{Cluster, Disk, Member};
 use crate::nemesis::disk::{failed, fill, no_disks, remove};
 
@@ -25,10 +25,10 @@ const NO_SPACE: [&str; 2] = ["No space left on device", "failed with error 28"];
 
 #[derive(Default)]
 pub(super) struct DatabaseDiskFull {
-    filled: Option<FullDisk>,
+    filled: Option<FullDatabaseDisk>,
 }
 
-struct FullDisk {
+struct FullDatabaseDisk {
     member: Member,
     filler: PathBuf,
     log: PathBuf,
@@ -36,7 +36,7 @@ struct FullDisk {
     log_start: u64,
 }
 
-impl FullDisk {
+impl FullDatabaseDisk {
     /// Waits for the first line of the server's log that reports a lack of space.
     async fn wait_for_failed_write(&self) -> Result<Option<String>, NemesisError> {
         let deadline = Instant::now() + FAILED_WRITE_TIMEOUT;
@@ -82,7 +82,7 @@ impl Fault for DatabaseDiskFull {
         random: &'a mut StdRng,
     ) -> BoxFuture<'a, Result<String, NemesisError>> {
         async move {
-            let member = one(cluster, random)?;
+            let member = pick_member(cluster, random)?;
             let database = cluster.database(member);
             let Some((database, disk)) = database.and_then(|database| Some((database, database.disk()?)))
             else {
@@ -92,7 +92,7 @@ impl Fault for DatabaseDiskFull {
             Disk::reserve_appends(&log, LOG_RESERVE).map_err(failed(log.display()))?;
             let log_start = fs::metadata(&log).map_err(failed(log.display()))?.len();
             fill(&filler).await?;
-            self.filled = Some(FullDisk {
+            self.filled = Some(FullDatabaseDisk {
                 member,
                 filler,
                 log,

@@ -26,7 +26,7 @@ pub(super) fn all() -> Vec<Box<dyn Fault>> {
 }
 
 /// A random participant with a database server.
-fn one(cluster: &Cluster, random: &mut StdRng) -> Result<Member, NemesisError> {
+fn pick_member(cluster: &Cluster, random: &mut StdRng) -> Result<Member, NemesisError> {
     let members = cluster.with_databases();
     let one = members.choose(random).copied();
     one.ok_or_else(|| NemesisError::Other("no participant has a database".to_owned()))

@@ -8,13 +8,13 @@ use rand::Rng as _;
 use rand::rngs::StdRng;
 use tokio::time::{Instant, sleep};
 
-use super::{Fault, FaultEffect, HEALTHY_TIMEOUT, NemesisError, one, replies};
+use super::{Fault, FaultEffect, HEALTHY_TIMEOUT, NemesisError, pick_member, replies};
 use crate::cluster::{Cluster, Database, Member};
 
 const POLL_EVERY: Duration = Duration::from_millis(100);
 
 struct ServerOutage {
-    way: ServerFault,
+    kind: ServerFault,
     down: Option<StoppedServer>,
 }
 
@@ -34,20 +34,20 @@ enum ServerFault {
 
 /// Two faults: a SIGKILL, and a graceful restart.
 pub(super) fn all() -> Vec<Box<dyn Fault>> {
-    let fault = |way| Box::new(ServerOutage { way, down: None }) as Box<dyn Fault>;
+    let fault = |kind| Box::new(ServerOutage { kind, down: None }) as Box<dyn Fault>;
     [ServerFault::Killed, ServerFault::Stopped].map(fault).into()
 }
 
 impl Fault for ServerOutage {
     fn name(&self) -> &'static str {
-        match self.way {
+        match self.kind {
             ServerFault::Killed => "database-kill",
             ServerFault::Stopped => "database-restart",
         }
     }
 
     fn lasts(&self, random: &mut StdRng) -> Duration {
-        Duration::from_millis(match self.way {
+        Duration::from_millis(match self.kind {
             ServerFault::Killed => random.random_range(0..3000),
             ServerFault::Stopped => 0,
         })
@@ -59,18 +59,18 @@ impl Fault for ServerOutage {
         random: &'a mut StdRng,
     ) -> BoxFuture<'a, Result<String, NemesisError>> {
         async move {
-            let member = one(cluster, random)?;
+            let member = pick_member(cluster, random)?;
             self.down = Some(StoppedServer {
                 member,
                 process: process_of(cluster, member),
                 generation: shared_generation(cluster, member)?,
             });
-            let way = self.way;
-            cluster.at_database(member, |database| match way {
+            let kind = self.kind;
+            cluster.at_database(member, |database| match kind {
                 ServerFault::Killed => database.kill(),
                 ServerFault::Stopped => database.stop(),
             })?;
-            Ok(match way {
+            Ok(match kind {
                 ServerFault::Killed => format!("kill -9 of the database server of {member}"),
                 ServerFault::Stopped => format!("graceful restart of the database server of {member}"),
             })
@@ -113,7 +113,7 @@ fn process_of(cluster: &Cluster, member: Member) -> Option<u32> {
 
 /// The latest generation of a participant whose journal is in its database, as a count of starts. None for other participants.
 fn shared_generation(cluster: &Cluster, member: Member) -> Result<Option<u32>, NemesisError> {
-    if !cluster.is_without_folder(member) {
+    if !cluster.has_shared_journal(member) {
         return Ok(None);
     }
     Ok(replies(cluster, member)?.starts.into_iter().max())

@@ -6,7 +6,7 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use rand::rngs::StdRng;
 
-use super::{Fault, FaultEffect, HEALTHY_TIMEOUT, NemesisError, one};
+use super::{Fault, FaultEffect, HEALTHY_TIMEOUT, NemesisError, pick_member};
 use crate::cluster::{Cluster, Member};
 
 #[derive(Default)]
@@ -29,7 +29,7 @@ impl Fault for UserRotation {
         random: &'a mut StdRng,
     ) -> BoxFuture<'a, Result<String, NemesisError>> {
         async move {
-            let member = one(cluster, random)?;
+            let member = pick_member(cluster, random)?;
             let earlier = cluster.rotate_user(member)?;
             cluster.kill_together(&[member])?;
             cluster.start_again(member)?;

@@ -60,7 +60,7 @@ async fn brokers_and_clients_authenticate_with_certificates() {
             [
                 ("localhost", "trusted", None),
                 ("127.0.0.1", "trusted", Some("not valid for")),
-                ("localhost", "strange", Some("invalid peer certificate")),
+                ("localhost", "untrusted", Some("invalid peer certificate")),
                 ("localhost", "none", Some("has neither ca.crt nor tls.crt")),
             ],
         ),
@@ -69,7 +69,7 @@ async fn brokers_and_clients_authenticate_with_certificates() {
             [
                 ("localhost", "mutual", None),
                 ("localhost", "trusted", Some("Kafka at localhost")),
-                ("localhost", "strange", Some("invalid peer certificate")),
+                ("localhost", "untrusted", Some("invalid peer certificate")),
                 ("127.0.0.1", "mutual", Some("not valid for")),
             ],
         ),

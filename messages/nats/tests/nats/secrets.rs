@@ -70,7 +70,7 @@ async fn tls_authenticates_servers_and_clients() {
                 // The server demands TLS, although the URL does not.
                 ("nats://localhost", "trusted", None),
                 ("tls://127.0.0.1", "trusted", Some("not valid for")),
-                ("tls://localhost", "strange", Some("certificate")),
+                ("tls://localhost", "untrusted", Some("certificate")),
                 ("tls://localhost", "none", Some("has neither ca.crt nor tls.crt")),
             ],
         ),
@@ -80,7 +80,7 @@ async fn tls_authenticates_servers_and_clients() {
                 ("tls://localhost", "mutual", None),
                 ("nats://localhost", "mutual", None),
                 ("tls://localhost", "trusted", Some("cannot connect")),
-                ("tls://localhost", "strange", Some("certificate")),
+                ("tls://localhost", "untrusted", Some("certificate")),
                 ("tls://localhost", "none", Some("has neither ca.crt nor tls.crt")),
             ],
         ),

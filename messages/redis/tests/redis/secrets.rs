@@ -92,7 +92,11 @@ async fn tls_verifies_server_and_client_certificates() {
             [
                 ("rediss://localhost", "trusted", None),
                 ("rediss://127.0.0.1", "trusted", Some("not valid for")),
-                ("rediss://localhost", "strange", Some("invalid peer certificate")),
+                (
+                    "rediss://localhost",
+                    "untrusted",
+                    Some("invalid peer certificate"),
+                ),
                 (
                     "rediss://localhost",
                     "none",
@@ -105,7 +109,11 @@ async fn tls_verifies_server_and_client_certificates() {
             [
                 ("rediss://localhost", "mutual", None),
                 ("rediss://localhost", "trusted", Some("cannot connect")),
-                ("rediss://localhost", "strange", Some("invalid peer certificate")),
+                (
+                    "rediss://localhost",
+                    "untrusted",
+                    Some("invalid peer certificate"),
+                ),
                 ("redis://localhost", "mutual", Some("cannot connect")),
             ],
         ),

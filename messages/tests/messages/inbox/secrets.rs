@@ -134,7 +134,7 @@ async fn relay_and_consumer_verify_the_server_and_use_a_rotated_password() {
         fs::write(&file, "first\n").unwrap();
         let broker = Broker::default();
 
-        let untrusted = Access::new(&world, "strange/ca.crt", &file);
+        let untrusted = Access::new(&world, "untrusted/ca.crt", &file);
         let error = untrusted.database().await.err().unwrap();
         let error = error_chain(&*error);
         assert!(error.contains("invalid peer certificate"), "{error}");

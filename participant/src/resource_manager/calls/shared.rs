@@ -276,9 +276,9 @@ impl ResourceCalls {
     }
 
     /// Sends a heartbeat, and returns the state that the processes share. None if the participant stops.
-    pub(crate) async fn attend(&self, shared: &SharedCalls, address: &str) -> Option<SharedState> {
+    pub(crate) async fn heartbeat(&self, shared: &SharedCalls, address: &str) -> Option<SharedState> {
         self.supervisor
-            .retry_until_done("attend", || shared.journal.attend(address))
+            .retry_until_done("heartbeat", || shared.journal.heartbeat(address))
             .await
     }
 

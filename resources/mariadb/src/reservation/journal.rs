@@ -50,7 +50,7 @@ pub(super) struct ReservationJournal {
 }
 
 impl SharedJournal for ReservationJournal {
-    fn attend<'a>(&'a self, address: &'a str) -> JournalFuture<'a, SharedState> {
+    fn heartbeat<'a>(&'a self, address: &'a str) -> JournalFuture<'a, SharedState> {
         Box::pin(async move {
             let shared_state = self.database.journal().read_shared_state(
                 self.database.target(),

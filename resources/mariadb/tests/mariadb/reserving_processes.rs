@@ -42,7 +42,7 @@ impl ReservingProcess {
     }
 
     async fn confirm(&self, address: &str) -> Generation {
-        let generation = self.journal.attend(address).await.unwrap().witness.generation;
+        let generation = self.journal.heartbeat(address).await.unwrap().witness.generation;
         self.journal.confirm(generation, None).await.unwrap();
         // Other processes learn of the confirmation with their next heartbeat.
         self.send_heartbeat(address).await;
@@ -51,7 +51,7 @@ impl ReservingProcess {
 
     /// Without a heartbeat for five seconds a process counts as dead.
     async fn send_heartbeat(&self, address: &str) {
-        self.journal.attend(address).await.unwrap();
+        self.journal.heartbeat(address).await.unwrap();
     }
 
     /// Takes a lamp, and promises it.
@@ -266,7 +266,7 @@ async fn a_suspended_process_is_fenced_off() {
     suspended.hold(1).await;
     // Living processes send a heartbeat every second.
     let deadline = Instant::now() + TIMEOUT;
-    while other.journal.attend("127.0.0.1:2").await.unwrap().addresses != ["127.0.0.1:2"] {
+    while other.journal.heartbeat("127.0.0.1:2").await.unwrap().addresses != ["127.0.0.1:2"] {
         assert!(Instant::now() < deadline, "the suspended process is still listed");
         sleep(Duration::from_millis(50)).await;
     }
@@ -295,11 +295,11 @@ async fn a_generation_lasts_as_long_as_a_process_is_alive() {
     };
     let second = ReservingProcess::start(&world, "127.0.0.1:2").await;
     first.journal.leave().await.unwrap();
-    let state = second.journal.attend("127.0.0.1:2").await.unwrap();
+    let state = second.journal.heartbeat("127.0.0.1:2").await.unwrap();
     assert_eq!((state.witness.generation, state.is_confirmed), (begun, true));
     assert_eq!(state.addresses, ["127.0.0.1:2"]);
     second.journal.leave().await.unwrap();
-    let next = second.journal.attend("127.0.0.1:2").await.unwrap();
+    let next = second.journal.heartbeat("127.0.0.1:2").await.unwrap();
     assert!(next.witness.generation > begun && !next.is_confirmed, "{next:?}");
     assert_eq!(next.witness.position, promised.position);
     // Until the cluster has confirmed the new generation, lookups and syncs fail.
@@ -411,11 +411,11 @@ async fn a_heartbeat_shows_the_position_of_another_process() {
     let world = World::new("overtaken").await;
     let first = ReservingProcess::start(&world, "127.0.0.1:1").await;
     let second = ReservingProcess::start(&world, "127.0.0.1:2").await;
-    let attend = async || first.journal.attend("127.0.0.1:1").await.unwrap().witness;
+    let heartbeat = async || first.journal.heartbeat("127.0.0.1:1").await.unwrap().witness;
     let synced = first.journal.sync().await.unwrap();
-    assert_eq!(attend().await, synced);
+    assert_eq!(heartbeat().await, synced);
     assert!(matches!(second.promise(1).await, Promise::Yes(_)));
-    assert!(attend().await > synced);
+    assert!(heartbeat().await > synced);
 }
 
 #[tokio::test]

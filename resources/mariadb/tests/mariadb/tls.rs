@@ -29,13 +29,22 @@ async fn the_server_certificate_is_verified() {
     for (host, settings, issuers) in [
         ("localhost", checked, "root.crt"),
         ("localhost", checked, "bom.crt"),
-        ("127.0.0.1", "?require_ssl=true&verify_ca=false", "strange/ca.crt"),
+        (
+            "127.0.0.1",
+            "?require_ssl=true&verify_ca=false",
+            "untrusted/ca.crt",
+        ),
     ] {
         connect_with_retry(|| MariaDb::connect_with(options(host, settings, issuers))).await;
     }
     for (host, settings, issuers, expected) in [
         ("127.0.0.1", checked, "root.crt", "not valid for name"),
-        ("localhost", checked, "strange/ca.crt", "invalid peer certificate"),
+        (
+            "localhost",
+            checked,
+            "untrusted/ca.crt",
+            "invalid peer certificate",
+        ),
         ("localhost", checked, "none.pem", "cannot read certificates"),
     ] {
         let refused = MariaDb::connect_with(options(host, settings, issuers)).await;
@@ -53,7 +62,7 @@ async fn the_server_certificate_is_verified() {
     // A changed CA file needs no restart.
     let changed = file("changed.crt");
     let replace = |with: &str| std::fs::copy(file(with), &changed).unwrap();
-    replace("strange/ca.crt");
+    replace("untrusted/ca.crt");
     let url = options("localhost", checked, "root.crt").url;
     let connector = Connector::new(&url, Some(&changed), None).unwrap();
     let error = connector.connect().await.err().unwrap();

@@ -27,7 +27,7 @@ const DELETE_BATCH: u32 = 10_000;
 pub(crate) struct PreparedJournal<D: Driver>(pub(crate) Arc<Database<D>>);
 
 impl<D: Driver> SharedJournal for PreparedJournal<D> {
-    fn attend<'a>(&'a self, address: &'a str) -> JournalFuture<'a, SharedState> {
+    fn heartbeat<'a>(&'a self, address: &'a str) -> JournalFuture<'a, SharedState> {
         Box::pin(async move {
             self.0.start_preparing().await?;
             self.0

@@ -21,7 +21,7 @@ use crate::reservation_table as table;
 pub(super) struct ReservationJournal<D: Driver>(pub(super) Arc<Database<D>>);
 
 impl<D: Driver> SharedJournal for ReservationJournal<D> {
-    fn attend<'a>(&'a self, address: &'a str) -> JournalFuture<'a, SharedState> {
+    fn heartbeat<'a>(&'a self, address: &'a str) -> JournalFuture<'a, SharedState> {
         Box::pin(async move {
             self.0.start_reserving().await?;
             self.0

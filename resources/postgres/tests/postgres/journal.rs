@@ -264,7 +264,7 @@ pub(crate) async fn start_registered(
     options.shares_journal = true;
     let postgres = Postgres::connect_with(options).await.unwrap().operation(run);
     let journal = postgres.shared_journal().unwrap();
-    let generation = journal.attend(address).await.unwrap().witness.generation;
+    let generation = journal.heartbeat(address).await.unwrap().witness.generation;
     journal.confirm(generation, None).await.unwrap();
     (postgres, journal)
 }
@@ -494,7 +494,7 @@ async fn a_process_sends_heartbeats_while_all_connections_for_commits_wait() {
     let committing = tokio::spawn(async move { while committing.sync().await.is_ok() {} });
     let waits = "select exists (select from pg_stat_activity where wait_event = 'SyncRep')";
     world.wait_until(waits).await;
-    let state = journal.attend("127.0.0.1:1").await.unwrap();
+    let state = journal.heartbeat("127.0.0.1:1").await.unwrap();
     assert_eq!(state.addresses, ["127.0.0.1:1"]);
     assert!(!committing.is_finished());
 }
@@ -534,7 +534,7 @@ async fn journals_of_both_kinds(world: &World) -> [Arc<dyn SharedJournal>; 2] {
 }
 
 async fn assert_kind_is_refused(journal: &dyn SharedJournal) {
-    let error = journal.attend("127.0.0.1:2").await.unwrap_err();
+    let error = journal.heartbeat("127.0.0.1:2").await.unwrap_err();
     assert!(error.to_string().contains("new participant name"), "{error}");
 }
 
@@ -545,9 +545,9 @@ async fn a_name_keeps_its_kind_of_promises() {
         let world = World::new(name).await;
         let journals = journals_of_both_kinds(&world).await;
         let (own, other) = (&*journals[first], &*journals[1 - first]);
-        own.attend("127.0.0.1:1").await.unwrap();
+        own.heartbeat("127.0.0.1:1").await.unwrap();
         assert_kind_is_refused(other).await;
-        let state = own.attend("127.0.0.1:1").await.unwrap();
+        let state = own.heartbeat("127.0.0.1:1").await.unwrap();
         assert_eq!(state.addresses, ["127.0.0.1:1"]);
         own.leave().await.unwrap();
         assert_kind_is_refused(other).await;
@@ -558,7 +558,10 @@ async fn a_name_keeps_its_kind_of_promises() {
 async fn only_one_of_two_kinds_starts_at_the_same_moment() {
     let world = World::new("two_kinds").await;
     let [preparing, reserving] = journals_of_both_kinds(&world).await;
-    let (one, other) = tokio::join!(preparing.attend("127.0.0.1:1"), reserving.attend("127.0.0.1:2"));
+    let (one, other) = tokio::join!(
+        preparing.heartbeat("127.0.0.1:1"),
+        reserving.heartbeat("127.0.0.1:2")
+    );
     assert_ne!(one.is_ok(), other.is_ok(), "{one:?}, {other:?}");
 }
 
@@ -566,11 +569,11 @@ async fn only_one_of_two_kinds_starts_at_the_same_moment() {
 async fn a_suspended_process_checks_its_kind_in_a_restored_database() {
     let world = World::new("kind_restored").await;
     let [suspended, reserving] = journals_of_both_kinds(&world).await;
-    suspended.attend("127.0.0.1:2").await.unwrap();
+    suspended.heartbeat("127.0.0.1:2").await.unwrap();
     // Like a restore, this gives the table a new file.
     let restore = "truncate unanimo_participants";
     world.client.batch_execute(restore).await.unwrap();
-    reserving.attend("127.0.0.1:1").await.unwrap();
+    reserving.heartbeat("127.0.0.1:1").await.unwrap();
     assert_kind_is_refused(&*suspended).await;
 }
 

@@ -18,7 +18,7 @@ use crate::support::{Plan, Plans, TIMEOUT, World, connect, fresh_folder, take_se
 /// The journal of a participant's only process.
 async fn journal_of(service: &impl ResourceManager) -> Arc<dyn SharedJournal> {
     let journal = service.shared_journal().unwrap();
-    let generation = journal.attend("127.0.0.1:1").await.unwrap().witness.generation;
+    let generation = journal.heartbeat("127.0.0.1:1").await.unwrap().witness.generation;
     journal.confirm(generation, None).await.unwrap();
     journal
 }

@@ -27,7 +27,7 @@ pub(crate) async fn start_process(
     options.shares_journal = true;
     let manager = Postgres::connect_with(options).await.unwrap().reservation(Plans);
     let journal = manager.shared_journal().unwrap();
-    let state = journal.attend(address).await.unwrap();
+    let state = journal.heartbeat(address).await.unwrap();
     let generation = state.witness.generation;
     journal.confirm(generation, None).await.unwrap();
     (manager, journal)

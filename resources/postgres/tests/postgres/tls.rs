@@ -38,7 +38,7 @@ async fn server_certificates_are_verified() {
             .map(drop)
             .map_err(|error| unanimo_core::error_chain(&error))
     };
-    let (root, other) = (Some("root.crt"), Some("strange/ca.crt"));
+    let (root, other) = (Some("root.crt"), Some("untrusted/ca.crt"));
     connect("localhost", "verify-full", root).await.unwrap();
     for mode in ["verify-ca", "require"] {
         connect("localhost", mode, root).await.unwrap();
@@ -93,8 +93,8 @@ async fn server_certificates_are_verified() {
         ("localhost", Trust::Issuer(file("root.crt")), true),
         ("127.0.0.1", Trust::Anyone, true),
         ("127.0.0.1", Trust::IssuerAndName(file("root.crt")), false),
-        ("localhost", Trust::IssuerAndName(file("strange/ca.crt")), false),
-        ("127.0.0.1", Trust::Issuer(file("strange/ca.crt")), false),
+        ("localhost", Trust::IssuerAndName(file("untrusted/ca.crt")), false),
+        ("127.0.0.1", Trust::Issuer(file("untrusted/ca.crt")), false),
         ("localhost", Trust::IssuerAndName(Roots::System), false),
     ] {
         assert_eq!(connect(host, trust.clone()).await, is_trusted, "{host} {trust:?}");
@@ -116,7 +116,7 @@ async fn server_certificates_are_verified() {
     // A changed CA file needs no restart.
     let changed = folder.join("changed.crt");
     let replace = |with: &str| std::fs::copy(folder.join(with), &changed).unwrap();
-    replace("strange/ca.crt");
+    replace("untrusted/ca.crt");
     let trust = Trust::IssuerAndName(Roots::File(changed.clone()));
     let driver = Driver::new(Some(&trust)).unwrap();
     let url = format!("{}&sslmode=require", world.url.replace("127.0.0.1", "localhost"));
