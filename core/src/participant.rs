@@ -11,7 +11,7 @@ mod retention;
 mod watermark;
 
 pub use backoff::Backoff;
-pub use evidence::{commit_witness, vote_witness};
+pub use evidence::{commit_witness, shared_commit_witness, vote_witness};
 pub use idempotence::must_apply;
 pub use inquiries::{FIRST_INQUIRY_PAUSE, InquirySchedule, MAX_INQUIRIES, commit_target};
 pub use journal_state::{DurableWatermark, JournalState};

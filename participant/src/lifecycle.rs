@@ -5,8 +5,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures::FutureExt as _;
+use tokio::runtime::Handle;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinHandle;
+use tokio_util::task::TaskTracker;
 
 use crate::StopReason;
 use crate::error::Refusal;
@@ -29,7 +31,16 @@ pub(crate) fn spawn_watched(
     lifecycle: &Arc<Lifecycle>,
     task: impl Future<Output = ()> + Send + 'static,
 ) -> JoinHandle<()> {
-    tokio::spawn(watched(lifecycle, task))
+    lifecycle.runtime.spawn(watched(lifecycle, task))
+}
+
+/// Like [`spawn_watched`], for a task that a shutdown waits for.
+pub(crate) fn spawn_tracked(
+    lifecycle: &Arc<Lifecycle>,
+    tasks: &TaskTracker,
+    task: impl Future<Output = ()> + Send + 'static,
+) -> JoinHandle<()> {
+    tasks.spawn_on(watched(lifecycle, task), &lifecycle.runtime)
 }
 
 /// Wraps a detached task. If it panics the participant stops, because its work would silently remain undone: for example,
@@ -58,6 +69,7 @@ pub(crate) struct Lifecycle {
     refuses_operations: AtomicBool,
     /// A coordinator of another cluster has called.
     other_cluster: Notify,
+    runtime: Handle,
 }
 
 impl Lifecycle {
@@ -67,7 +79,14 @@ impl Lifecycle {
             registered: watch::Sender::new(false),
             refuses_operations: AtomicBool::new(false),
             other_cluster: Notify::new(),
+            runtime: Handle::current(),
         }
+    }
+
+    /// The runtime that has started the participant. It runs the participant's tasks, because a caller's runtime may end before them. Only
+    /// a shutdown prefers its caller's runtime, because this one may have ended or be idle.
+    pub(crate) fn runtime(&self) -> &Handle {
+        &self.runtime
     }
 
     /// Admits a call, or returns the refusal.
@@ -265,8 +284,8 @@ impl Drop for StartGuard {
 mod tests {
     use super::*;
 
-    #[test]
-    fn no_operation_is_admitted_during_a_shutdown() {
+    #[tokio::test]
+    async fn no_operation_is_admitted_during_a_shutdown() {
         let lifecycle = Lifecycle::new();
         lifecycle.serve();
         lifecycle.admit_operation().unwrap();
@@ -274,6 +293,22 @@ mod tests {
         assert!(lifecycle.admit_operation().is_err());
         lifecycle.begin_shutdown();
         assert!(lifecycle.admit_operation().is_err());
+    }
+
+    #[tokio::test]
+    async fn a_task_outlives_the_runtime_of_its_caller() {
+        let lifecycle = Arc::new(Lifecycle::new());
+        let caller = std::thread::spawn(move || {
+            let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+            let _entered = runtime.enter();
+            [
+                spawn_watched(&lifecycle, async {}),
+                spawn_tracked(&lifecycle, &TaskTracker::new(), async {}),
+            ]
+        });
+        for task in caller.join().unwrap() {
+            task.await.unwrap();
+        }
     }
 
     #[tokio::test]

@@ -9,7 +9,6 @@ mod stop;
 
 use std::sync::{Arc, Mutex};
 
-use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio_util::task::TaskTracker;
 use unanimo_client::Client;
@@ -66,8 +65,6 @@ struct Inner {
     identity: IdentityHeader,
     disk_executor: DiskExecutor,
     tasks: TaskTracker,
-    /// The runtime in which the participant was started.
-    runtime: Handle,
     /// Prepared branches of earlier generations. Taken by recovery.
     promises: Mutex<Option<Vec<RecoveredBranch>>>,
     /// True once recovery has succeeded.

@@ -24,10 +24,12 @@ pub(crate) struct Entry {
     pub(crate) branch: Branch,
     /// Generation and position of its Prepared record, if this process knows them.
     pub(crate) promised_at: Option<Witness>,
+    /// The sync of the shared journal that covers its commit, if this process has made one.
+    pub(crate) synced_at: Option<Witness>,
     /// Whether the branch table has the branch, so that the entry can be evicted.
     pub(crate) is_stored: bool,
     pub(crate) votes: Waiters<PrepareVote>,
-    pub(crate) acknowledgements: Waiters<()>,
+    pub(crate) acknowledgements: Waiters<Acknowledgement>,
     /// The caller of the running operation.
     pub(crate) joiner: Option<oneshot::Sender<Result<JoinAnswer, Refusal>>>,
     /// A call of the resource manager that starts once the shard's lock is free.
@@ -36,6 +38,14 @@ pub(crate) struct Entry {
     pub(crate) call: Option<CallTask>,
     /// Timer that aborts the work of an interactive transaction at its deadline. Dropped as soon as the branch has no joined work.
     pub(crate) timer: Option<AbortOnDropHandle<()>>,
+}
+
+/// The answer of a branch that has applied a decision.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Acknowledgement {
+    /// The witness of a commit in a shared journal. The journal's current position cannot replace it, because a later generation may lack
+    /// the commit.
+    pub(crate) synced_at: Option<Witness>,
 }
 
 /// A call of the resource manager that continues in its own task.
@@ -57,6 +67,7 @@ impl Entry {
         Self {
             branch,
             promised_at: None,
+            synced_at: None,
             is_stored,
             votes: Waiters::new(),
             acknowledgements: Waiters::new(),
@@ -248,7 +259,7 @@ impl<A> Waiter<A> {
 /// The sender of an input to a branch, with the handle for its answer. A caller that disconnects cancels nothing.
 pub(crate) enum Requester {
     Vote(Waiter<PrepareVote>),
-    Acknowledgement(Waiter<()>),
+    Acknowledgement(Waiter<Acknowledgement>),
     Join(oneshot::Sender<Result<JoinAnswer, Refusal>>),
     Internal,
 }
@@ -283,10 +294,10 @@ impl Requester {
         }
     }
 
-    pub(crate) fn answer_acknowledged(self) -> Self {
+    pub(crate) fn answer_acknowledged(self, acknowledgement: Acknowledgement) -> Self {
         match self {
             Self::Acknowledgement(waiter) => {
-                waiter.reply(Ok(()));
+                waiter.reply(Ok(acknowledgement));
                 Self::Internal
             }
             Self::Vote(_) | Self::Join(_) | Self::Internal => self,

@@ -15,7 +15,7 @@ mod shared;
 mod sync_commits;
 
 pub(crate) use dependencies::Dependencies;
-pub(crate) use entry::{ReplyHandle, Requester, Waiter};
+pub(crate) use entry::{Acknowledgement, ReplyHandle, Requester, Waiter};
 pub(crate) use finished_branches::FinishedBranches;
 pub(crate) use in_doubt::BranchesInDoubt;
 pub(crate) use recovery::BranchRecovery;

@@ -12,7 +12,7 @@ use unanimo_core::{BranchInput, Finish, TransactionId};
 use super::dependencies::Dependencies;
 use super::entry::{Entry, Requester};
 use super::registry::Branches;
-use crate::lifecycle::{Lifecycle, spawn_watched, watched};
+use crate::lifecycle::{Lifecycle, spawn_tracked, spawn_watched};
 use crate::resource_manager::{HoldRestorer, ResourceCalls};
 use crate::storage::Store;
 use crate::{ParticipantOptions, StartError};
@@ -86,14 +86,14 @@ impl BranchRecovery {
         self.restorer.set_missing_aside().await;
         let (restorer, lifecycle) = (Arc::clone(&self.restorer), Arc::clone(&self.lifecycle));
         // Spawned on the tracker, so that a shutdown waits for the task.
-        self.tasks.spawn(watched(&self.lifecycle, async move {
+        spawn_tracked(&self.lifecycle, &self.tasks, async move {
             // Both are cancel-safe; dropping a call has the effect of a crash.
             tokio::select! {
                 biased;
                 _ = lifecycle.stopped() => {}
                 _ = restorer.keep_restoring() => {}
             }
-        }));
+        });
         Some(Ok(unpromised))
     }
 

@@ -17,6 +17,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 use unanimo_core::participant::{Admission, MAX_AHEAD, ReadOnlyBranches, Watermark};
+use unanimo_core::table::Witness;
 use unanimo_core::{
     Branch, BranchInput, BranchPhase, Finish, ParticipantId, Resolution, Timestamp, TransactionId,
 };
@@ -30,7 +31,7 @@ use self::in_flight::InFlightLimit;
 use self::shards::Shards;
 use self::watermark::SharedWatermark;
 use super::dependencies::Dependencies;
-use super::entry::{Entry, Requester, ResourceCall};
+use super::entry::{Acknowledgement, Entry, Requester, ResourceCall};
 use super::in_doubt::BranchesInDoubt;
 use super::positions::JournalPositions;
 use crate::StopReason;
@@ -155,7 +156,7 @@ impl Branches {
                 Admission::Step => {}
                 Admission::Acknowledge => {
                     self.counters.duplicates.increment();
-                    requester.answer_acknowledged();
+                    requester.answer_acknowledged(Acknowledgement::default());
                     return;
                 }
                 Admission::Expired => {
@@ -186,6 +187,16 @@ impl Branches {
                 self.dispatcher.spawn(&self.shards, transaction, call);
             }
         }
+    }
+
+    /// Steps a branch whose decision is durably applied. `synced_at` is the witness of a commit in a shared journal.
+    pub(super) fn finish_decision(self: &Arc<Self>, transaction: TransactionId, synced_at: Option<Witness>) {
+        if synced_at.is_some()
+            && let Some(entry) = self.shards.lock(transaction).get_mut(&transaction)
+        {
+            entry.synced_at = synced_at;
+        }
+        self.step(transaction, BranchInput::Applied, Requester::Internal);
     }
 
     /// Commits a branch of a shared journal again, whose redo is always empty.

@@ -8,7 +8,7 @@ use unanimo_proto::v1;
 
 use super::dependencies::Dependencies;
 use super::describe::describe;
-use super::entry::Requester;
+use super::entry::{Acknowledgement, Requester};
 use super::in_doubt::BranchesInDoubt;
 use super::positions::JournalPositions;
 use super::registry::Branches;
@@ -82,7 +82,10 @@ impl MessageRouter {
 
     /// The witness (generation and journal position) to send with the acknowledgement of a commit. The cluster may forget the decision
     /// after the acknowledgement, so it needs the position to detect an older copy of the journal (R7, R11).
-    pub(crate) fn reached(&self) -> Result<Witness, Refusal> {
-        self.positions.reached().ok_or(Refusal::Unconfirmed)
+    pub(crate) fn reached(&self, acknowledgement: Acknowledgement) -> Result<Witness, Refusal> {
+        let current = self.positions.reached();
+        current
+            .map(|current| acknowledgement.synced_at.unwrap_or(current))
+            .ok_or(Refusal::Unconfirmed)
     }
 }

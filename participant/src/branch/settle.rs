@@ -4,14 +4,14 @@ use std::sync::Arc;
 
 use tokio::sync::oneshot;
 use tokio_util::task::TaskTracker;
-use unanimo_core::{BranchInput, Generation, ParticipantId, TransactionId};
+use unanimo_core::{Generation, ParticipantId, Record, TransactionId};
 
 use super::dependencies::Dependencies;
-use super::entry::{PendingDecision, Requester};
+use super::entry::PendingDecision;
 use super::registry::Branches;
 use crate::StopReason;
 use crate::error::Refusal;
-use crate::lifecycle::{Lifecycle, watched};
+use crate::lifecycle::{Lifecycle, spawn_tracked};
 use crate::resource_manager::{
     HoldRestorer, NotSetAside, Release, ResourceCalls, SettleError, Settlement, StuckBranches, StuckCall,
 };
@@ -62,12 +62,12 @@ impl SetAsideBranches {
         let (sender, settled) = oneshot::channel();
         let this = self.clone();
         // A separate task, so that a cancelled caller does not interrupt the settlement. A shutdown waits for the task.
-        self.tasks.spawn(watched(&self.lifecycle, async move {
+        spawn_tracked(&self.lifecycle, &self.tasks, async move {
             if let Some(settled) = this.record_settled(transaction, settlement).await {
                 // The caller may have been cancelled.
                 let _ = sender.send(settled);
             }
-        }));
+        });
         match settled.await {
             Ok(settled) => settled.map_err(SettleError::Stopped),
             // Awaited here and not in the task, because a shutdown waits for the task before it stops the participant.
@@ -110,9 +110,7 @@ impl SetAsideBranches {
             };
             let tried = self.calls.try_once(transaction, decision.call, decision.redo);
             match tried.await {
-                Some(true) => self
-                    .branches
-                    .step(transaction, BranchInput::Applied, Requester::Internal),
+                Some(true) => self.branches.finish_decision(transaction, None),
                 Some(false) => {}
                 None => return,
             }
@@ -132,16 +130,24 @@ impl SetAsideBranches {
             // Precedes the record, because a start refuses a committed transaction that the resource manager still lists.
             self.calls.settle(transaction, settlement).await?;
         }
+        let mut synced_at = None;
         // Syncs even an Aborted record, which usually needs no sync (R4). Otherwise an operator would have to settle the branch again after
         // a crash.
         if let Some(decision) = decision {
-            self.calls.share_settled(&decision.end).await?;
+            if let (Some(shared), Record::Committed { request_hash, .. }) =
+                (self.calls.shared(), &decision.end)
+            {
+                synced_at = Some(
+                    self.calls
+                        .share_settled(shared, transaction, *request_hash)
+                        .await?,
+                );
+            }
             if let Err(reason) = self.store.record_end(&decision.end).await {
                 return Some(Err(reason));
             }
         }
-        self.branches
-            .step(transaction, BranchInput::Applied, Requester::Internal);
+        self.branches.finish_decision(transaction, synced_at);
         Some(Ok(()))
     }
 

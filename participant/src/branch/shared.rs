@@ -5,16 +5,16 @@ use std::time::Duration;
 
 use tokio::time::{Instant, timeout_at};
 use tokio_util::task::TaskTracker;
-use unanimo_core::participant::Backoff;
+use unanimo_core::participant::{Backoff, shared_commit_witness};
 use unanimo_core::table::Witness;
 use unanimo_core::{Branch, BranchInput, BranchPhase, Finish, ParticipantId, Prepared, TransactionId, Vote};
 use unanimo_trace::Span;
 
 use super::dependencies::Dependencies;
-use super::entry::{Entry, Requester};
+use super::entry::{Acknowledgement, Entry, Requester};
 use super::registry::Branches;
 use crate::error::Refusal;
-use crate::lifecycle::{Lifecycle, watched};
+use crate::lifecycle::{Lifecycle, spawn_tracked};
 use crate::peers::PeerAnswer;
 use crate::resource_manager::{
     CallSupervisor, JournaledBranch, POLL_INTERVAL, Release, ResourceCalls, SharedCalls, StuckBranches,
@@ -46,6 +46,15 @@ enum Replacement {
     Stale,
     /// The entry stays, because this process still works on the branch. The local branch may vote No although the journal has a promise.
     Unresolved,
+}
+
+/// Where a message gets its answer after a read of the shared journal.
+enum AnswerSource {
+    LocalBranch,
+    /// The process that works on the branch has answered.
+    Peer(PeerAnswer),
+    /// The journal has the commit, and a sync with this witness covers it.
+    Journal(Witness),
 }
 
 impl SharedBranches {
@@ -105,6 +114,7 @@ impl SharedBranches {
                 BranchPhase::Unknown => needs_lookup_if_unknown,
                 // Another process may hold joined work, or have promised.
                 BranchPhase::Finished(Finish::Aborted { .. } | Finish::ReadOnly { .. }) => true,
+                BranchPhase::Finished(Finish::Committed { .. }) => !is_vote && !self.is_synced(entry),
                 BranchPhase::Joining { done: None, .. } => !is_vote,
                 BranchPhase::Prepared(_) => is_vote && self.is_outdated(entry),
                 // Another process may have promised while this process handles a duplicate Prepare.
@@ -116,7 +126,7 @@ impl SharedBranches {
     /// Reads the shared journal, and then gives the input to the branch, or forwards the input to the process that works on the branch.
     fn look_up(self: &Arc<Self>, transaction: TransactionId, input: BranchInput, requester: Requester) {
         let (this, span) = (Arc::clone(self), Span::current());
-        self.tasks.spawn(watched(&self.lifecycle, async move {
+        spawn_tracked(&self.lifecycle, &self.tasks, async move {
             let until = requester.waits_until().unwrap_or_else(Instant::now);
             // Both are cancel-safe; the caller retries.
             let asked = tokio::select! {
@@ -127,7 +137,7 @@ impl SharedBranches {
                 }
             };
             match asked {
-                Ok(Some(Some(PeerAnswer::Voted(vote)))) => {
+                Ok(Some(AnswerSource::Peer(PeerAnswer::Voted(vote)))) => {
                     // The voting process has released the transaction. This process caches the vote, because a new leader may repeat the
                     // Prepare here (R6).
                     if let (Vote::ReadOnly, BranchInput::Prepare(request)) = (&vote.vote, &input) {
@@ -138,24 +148,29 @@ impl SharedBranches {
                     }
                     _ = requester.answer_vote(&vote);
                 }
-                Ok(Some(Some(PeerAnswer::Acknowledged))) => _ = requester.answer_acknowledged(),
-                Ok(Some(None)) => {
+                Ok(Some(AnswerSource::Peer(PeerAnswer::Acknowledged))) => {
+                    _ = requester.answer_acknowledged(Acknowledgement::default())
+                }
+                Ok(Some(AnswerSource::Journal(witness))) => {
+                    let synced_at = Some(witness);
+                    requester.answer_acknowledged(Acknowledgement { synced_at });
+                }
+                Ok(Some(AnswerSource::LocalBranch)) => {
                     span.enter(|| this.branches.step(transaction, input, requester));
                     this.branches.note_waiter();
                 }
                 Ok(None) => requester.refuse(Refusal::ShuttingDown),
                 Err(refused) => requester.refuse(refused),
             }
-        }));
+        });
     }
 
-    /// The answer of the process that works on the branch, or of the shared journal. `Some(None)` if the local branch has to answer, `None`
-    /// if the participant stops.
+    /// Finds the source of the answer to an input. None if the participant stops.
     async fn ask_journal_or_peer(
         &self,
         transaction: TransactionId,
         input: &BranchInput,
-    ) -> Option<Option<PeerAnswer>> {
+    ) -> Option<AnswerSource> {
         let shared = &*self.shared;
         let mut backoff = Backoff::new(POLL_INTERVAL, MAX_POLL_BACKOFF);
         loop {
@@ -171,10 +186,10 @@ impl SharedBranches {
                     let must_abort_locally =
                         matches!(input, BranchInput::Abort) && self.is_in_flight(transaction);
                     if must_abort_locally && (is_own || peer_answer.is_some()) {
-                        return Some(None);
+                        return Some(AnswerSource::LocalBranch);
                     }
-                    if peer_answer.is_some() {
-                        return Some(peer_answer);
+                    if let Some(answer) = peer_answer {
+                        return Some(AnswerSource::Peer(answer));
                     }
                     // The holder is this process, or has not answered. If it has died, its lock lasts until the database ends its session.
                     self.supervisor.wait(POLL_INTERVAL).await?;
@@ -182,36 +197,36 @@ impl SharedBranches {
                 JournaledBranch::Committed { request_hash } => {
                     if let BranchInput::Commit { request_hash: asked } = input {
                         // The committing process may have died before it synced the commit.
-                        if self.calls.sync_shared(shared).await? != generation {
-                            // The database server has changed since the lookup.
+                        let synced = self.calls.sync_shared(shared).await?;
+                        let Some(witness) = shared_commit_witness(generation, synced) else {
                             self.supervisor.wait(POLL_INTERVAL).await?;
                             continue;
-                        }
+                        };
                         // Answered here and not by the branch, because this process may be running the operation again.
                         if *asked == request_hash {
-                            return Some(Some(PeerAnswer::Acknowledged));
+                            return Some(AnswerSource::Journal(witness));
                         }
                     }
                     let branch = Branch::finished(transaction, Finish::Committed { request_hash });
                     self.replace(transaction, |_| Some(Entry::new(branch, true)));
-                    return Some(None);
+                    return Some(AnswerSource::LocalBranch);
                 }
                 JournaledBranch::Unprepared { .. } if !matches!(input, BranchInput::Commit { .. }) => {
                     self.forget_outdated(transaction);
-                    return Some(None);
+                    return Some(AnswerSource::LocalBranch);
                 }
                 JournaledBranch::Nothing => {
                     // Another process may have closed the transaction since the last heartbeat.
                     self.branches.raise_watermark(shared.closed());
                     self.forget_outdated(transaction);
-                    return Some(None);
+                    return Some(AnswerSource::LocalBranch);
                 }
                 // The coordinator commits only after a Yes, so `Unprepared` here means a lost promise. The resource manager reports the
                 // loss, and an operator has to intervene.
                 JournaledBranch::Promised { promise, witness }
                 | JournaledBranch::Unprepared { promise, witness } => {
                     if self.adopt(transaction, promise, witness) != Replacement::Unresolved {
-                        return Some(None);
+                        return Some(AnswerSource::LocalBranch);
                     }
                     // The branch can take over the promise once the call of this process has ended.
                     self.supervisor.wait(backoff.next_pause()).await?;
@@ -262,7 +277,8 @@ impl SharedBranches {
     fn is_hint(&self, entry: &Entry) -> bool {
         match entry.branch.phase() {
             BranchPhase::Unknown => true,
-            BranchPhase::Finished(finish) => !matches!(finish, Finish::Committed { .. }),
+            BranchPhase::Finished(Finish::Committed { .. }) => !self.is_synced(entry),
+            BranchPhase::Finished(_) => true,
             BranchPhase::Prepared(_) => self.is_outdated(entry),
             _ => false,
         }
@@ -273,6 +289,13 @@ impl SharedBranches {
     fn is_outdated(&self, entry: &Entry) -> bool {
         let generation = entry.promised_at.map(|witness| witness.generation);
         generation != Some(self.shared.generation())
+    }
+
+    /// Whether this process has synced the commit of a branch in the current generation. Otherwise the database may lack the commit.
+    fn is_synced(&self, entry: &Entry) -> bool {
+        entry
+            .synced_at
+            .is_some_and(|witness| witness.generation == self.shared.generation())
     }
 
     /// Takes over promises whose process may have died, and decisions that were settled elsewhere. None if the participant stops.

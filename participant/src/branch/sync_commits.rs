@@ -4,13 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::sleep;
-use unanimo_core::BranchInput;
+use unanimo_core::participant::shared_commit_witness;
 
 use super::dependencies::Dependencies;
-use super::entry::Requester;
 use super::registry::Branches;
 use crate::lifecycle::Lifecycle;
-use crate::resource_manager::{PendingCommit, PendingSync, ResourceCalls};
+use crate::resource_manager::{PendingCommit, PendingSync, ResourceCalls, SharedCalls};
 
 pub(crate) struct CommitSyncer {
     branches: Arc<Branches>,
@@ -68,20 +67,24 @@ impl CommitSyncer {
         if commits.is_empty() {
             return;
         }
-        let Some(synced) = self.calls.sync().await else {
+        if let Some(shared) = self.calls.shared() {
+            return self.sync_shared(shared, commits).await;
+        }
+        if self.calls.sync().await.is_some() {
+            for commit in commits {
+                self.branches.finish_decision(commit.transaction, None);
+            }
+        }
+    }
+
+    async fn sync_shared(&self, shared: &SharedCalls, commits: Vec<PendingCommit>) {
+        let Some(synced) = self.calls.sync_shared(shared).await else {
             return;
         };
-        for PendingCommit {
-            transaction,
-            generation,
-        } in commits
-        {
-            match generation == synced {
-                true => self
-                    .branches
-                    .step(transaction, BranchInput::Applied, Requester::Internal),
-                // The database server has changed since the commit, and a promoted standby may still have the promise.
-                false => self.branches.repeat_commit(transaction),
+        for commit in commits {
+            match shared_commit_witness(commit.generation, synced) {
+                Some(witness) => self.branches.finish_decision(commit.transaction, Some(witness)),
+                None => self.branches.repeat_commit(commit.transaction),
             }
         }
     }

@@ -4,12 +4,14 @@ mod earlier_runs;
 mod expired_holds;
 mod handlers;
 mod hold_expiry;
+mod reappeared;
 mod wrong_setting;
 
 pub use earlier_runs::EarlierRuns;
 pub use expired_holds::HoldSearch;
 pub use handlers::{Handlers, Ticket, is_ticket};
 pub use hold_expiry::HoldExpiry;
+pub use reappeared::find_reappeared;
 pub use wrong_setting::{WrongSetting, join_settings};
 
 pub use crate::resource_manager::panic_text;

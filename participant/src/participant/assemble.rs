@@ -5,7 +5,6 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio_util::task::TaskTracker;
 use unanimo_client::{Client, ClientOptions};
@@ -251,7 +250,6 @@ impl Assembly {
             clock: self.parts.clock,
             client: self.client,
             identity: self.identity,
-            runtime: Handle::current(),
             disk_executor: self.parts.writing,
             tasks: dependencies.tasks,
             promises: Mutex::new(Some(storage.replayed.in_doubt)),

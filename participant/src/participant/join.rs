@@ -60,8 +60,8 @@ impl Participant {
         let (sender, answer) = oneshot::channel();
         let input = BranchInput::Join(request);
         {
-            // The call of the resource manager and the deadline timer must outlive the caller's runtime.
-            let _runtime = inner.runtime.enter();
+            // The step may poll the resource manager, whose timers and sockets must outlive the caller's runtime.
+            let _runtime = inner.lifecycle.runtime().enter();
             inner
                 .branches
                 .step(context.transaction, input, Requester::Join(sender));

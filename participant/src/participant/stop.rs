@@ -82,7 +82,7 @@ impl Participant {
         if let Some(writers) = writers {
             let guard = ShutdownGuard(Arc::clone(inner));
             // A signal handler may have no runtime.
-            let runtime = Handle::try_current().unwrap_or_else(|_| inner.runtime.clone());
+            let runtime = Handle::try_current().unwrap_or_else(|_| inner.lifecycle.runtime().clone());
             runtime.spawn(async move { watched(&guard.0.lifecycle, guard.0.end(writers)).await });
         }
     }

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use unanimo_core::participant::shared_commit_witness;
 use unanimo_core::{Generation, Operation, Resolution, TransactionId, error_chain};
 
 pub(crate) use self::shared::{JournaledBranch, POLL_INTERVAL};
@@ -218,19 +219,19 @@ impl ResourceCalls {
         })
     }
 
-    /// The current generation of the shared journal. None with a data folder.
-    pub(crate) fn generation(&self) -> Option<Generation> {
-        self.shared.as_ref().map(|shared| shared.generation())
+    /// The current generation of the shared journal. Zero with a data folder.
+    pub(crate) fn generation(&self) -> Generation {
+        self.shared
+            .as_ref()
+            .map(|shared| shared.generation())
+            .unwrap_or_default()
     }
 
-    /// Calls `sync` until it succeeds, and returns the [generation](Self::generation) whose commits it covers. None if the participant
-    /// stops.
-    pub(crate) async fn sync(&self) -> Option<Option<Generation>> {
-        if let Some(shared) = &self.shared {
-            return self.sync_shared(shared).await.map(Some);
-        }
-        let syncing = self.supervisor.retry_until_done("sync", || self.manager.sync());
-        syncing.await.map(|()| None)
+    /// Calls the resource manager's `sync` until it succeeds. None if the participant stops.
+    pub(crate) async fn sync(&self) -> Option<()> {
+        self.supervisor
+            .retry_until_done("sync", || self.manager.sync())
+            .await
     }
 
     /// Calls `abort` until it succeeds. None if the participant stops, or if an operator has applied the decision.
@@ -420,12 +421,10 @@ impl ResourceCalls {
                     let generation = self.generation();
                     match (self.manager.commit(transaction, redo).await?, &self.shared) {
                         (_, Some(shared)) => {
-                            let witness = shared.journal.sync().await?;
-                            shared.note_synced(witness);
-                            match generation == Some(witness.generation) {
-                                true => Ok(()),
-                                false => Err(ResourceError::unavailable(UNREGISTERED)),
-                            }
+                            let witness = shared_commit_witness(generation, shared.sync().await?);
+                            witness
+                                .map(drop)
+                                .ok_or_else(|| ResourceError::unavailable(UNREGISTERED))
                         }
                         (Durable::Already, None) => Ok(()),
                         (Durable::AfterSync, None) => self.manager.sync().await,

@@ -12,8 +12,8 @@ const FULL_BATCH: usize = 256;
 #[derive(Clone, Copy)]
 pub(crate) struct PendingCommit {
     pub(crate) transaction: TransactionId,
-    /// The generation of the shared journal before the commit. None with a data folder.
-    pub(crate) generation: Option<Generation>,
+    /// The generation of the shared journal before the commit. Unused with a data folder.
+    pub(crate) generation: Generation,
 }
 
 /// Branches whose commit awaits the resource manager's `sync`.
@@ -99,7 +99,7 @@ mod tests {
             }
             pending.add(PendingCommit {
                 transaction: TransactionId::new(Timestamp::from_unix_ms(1), number as u128),
-                generation: None,
+                generation: Generation::default(),
             });
         }
         assert!(full_batch.now_or_never().is_some());

@@ -7,6 +7,7 @@ use unanimo_core::{Generation, ParticipantId, TransactionId};
 use unanimo_proto::transport::Clock;
 
 use super::failure_log::FailureLog;
+use crate::ResourceError;
 use crate::peers::Peers;
 use crate::shared_journal::{SharedJournal, SharedState};
 
@@ -86,11 +87,14 @@ impl SharedCalls {
         self.reached().generation
     }
 
-    pub(super) fn note_synced(&self, witness: Witness) {
+    /// Calls [`SharedJournal::sync`], and notes the position.
+    pub(super) async fn sync(&self) -> Result<Witness, ResourceError> {
+        let witness = self.journal.sync().await?;
         let mut progress = self.progress();
         if witness.generation == progress.reached.generation {
             progress.reached = progress.reached.max(witness);
         }
+        Ok(witness)
     }
 
     fn progress(&self) -> MutexGuard<'_, Progress> {

@@ -20,7 +20,7 @@ use unanimo_proto::{
 use unanimo_trace::{Span, TraceContext};
 
 use crate::ParticipantOptions;
-use crate::branch::{MessageRouter, ReplyHandle, Requester, Waiter};
+use crate::branch::{Acknowledgement, MessageRouter, ReplyHandle, Requester, Waiter};
 use crate::error::Refusal;
 use crate::lifecycle::Lifecycle;
 use crate::metrics::{self, Metrics};
@@ -124,15 +124,15 @@ impl EndpointHandlers {
                 span.enter(|| self.begin_prepare(*message, self.stream_reply(kind, responder, voted)));
             }
             ParticipantMessage::Commit(message) => {
-                let committed = |this: &Self, ()| {
-                    let reached = Some(this.router.reached()?);
+                let committed = |this: &Self, acknowledgement| {
+                    let reached = Some(this.router.reached(acknowledgement)?);
                     Ok(ParticipantReply::Committed { reached })
                 };
                 let span = self.span("Participant/Commit", trace, message.transaction);
                 span.enter(|| self.begin_commit(&message, self.stream_reply(kind, responder, committed)));
             }
             ParticipantMessage::Abort(message) => {
-                let aborted = |_: &Self, ()| Ok(ParticipantReply::Aborted);
+                let aborted = |_: &Self, _| Ok(ParticipantReply::Aborted);
                 let span = self.span("Participant/Abort", trace, message.transaction);
                 span.enter(|| self.begin_abort(&message, self.stream_reply(kind, responder, aborted)));
             }
@@ -193,9 +193,10 @@ impl EndpointHandlers {
             if applied_by == Applier::Operator {
                 self.router.settle(message.transaction, StuckCall::Commit).await?;
             }
-            self.ask_and_wait(|handle| self.begin_commit(&message, handle))
+            let acknowledgement = self
+                .ask_and_wait(|handle| self.begin_commit(&message, handle))
                 .await?;
-            let reached = self.router.reached()?;
+            let reached = self.router.reached(acknowledgement)?;
             Ok(v1::CommitReply {
                 cluster: self.options.cluster.as_str().into(),
                 transaction: message.transaction.into(),
@@ -276,7 +277,7 @@ impl EndpointHandlers {
         self.router.deliver(transaction, watermark, input, requester);
     }
 
-    fn begin_commit(&self, message: &CommitMessage, handle: Box<dyn ReplyHandle<()>>) {
+    fn begin_commit(&self, message: &CommitMessage, handle: Box<dyn ReplyHandle<Acknowledgement>>) {
         let input = BranchInput::Commit {
             request_hash: message.request_hash,
         };
@@ -285,7 +286,7 @@ impl EndpointHandlers {
             .deliver(message.transaction, message.watermark, input, requester);
     }
 
-    fn begin_abort(&self, message: &AbortMessage, handle: Box<dyn ReplyHandle<()>>) {
+    fn begin_abort(&self, message: &AbortMessage, handle: Box<dyn ReplyHandle<Acknowledgement>>) {
         let requester = Requester::Acknowledgement(waiter(handle, self.options.acknowledge_within));
         self.router.deliver(
             message.transaction,

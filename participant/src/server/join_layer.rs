@@ -127,7 +127,8 @@ where
 
 /// Adds a report to a reply, which may have one of an inner layer, or of a service to which the method has forwarded the call.
 ///
-/// A report of work is never dropped, because the client would commit without that participant. If two remain, the client aborts.
+/// Keeps each readable report of work in this transaction, because the client would otherwise commit without that participant. If two
+/// remain, the client aborts.
 fn add_report(headers: &mut HeaderMap, mut own: BranchReport) {
     let parse = |value: &HeaderValue| BranchReport::from_wire(value.to_str().ok()?).ok();
     let mut reports = Vec::new();

@@ -35,6 +35,8 @@ struct Journal {
     lookups: Arc<AtomicU64>,
     /// Delays the answer of the next lookup until the sender is dropped.
     lookup_gate: Arc<Mutex<Option<oneshot::Receiver<()>>>>,
+    /// Like `lookup_gate`, for the next sync.
+    sync_gate: Arc<Mutex<Option<oneshot::Receiver<()>>>>,
     /// A transaction whose lookups fail.
     unreadable: Option<TransactionId>,
     /// The answer of `open_promises`.
@@ -75,6 +77,7 @@ impl Journal {
             commits: Arc::default(),
             lookups: Arc::default(),
             lookup_gate: Arc::default(),
+            sync_gate: Arc::default(),
             unreadable: None,
             open: Vec::new(),
             operating: Arc::default(),
@@ -98,6 +101,14 @@ impl Journal {
         let answer = answer(&mut self.state.lock().unwrap());
         Box::pin(async move { Ok(answer) })
     }
+}
+
+/// Delays an answer until the gate's sender is dropped.
+async fn pass<T>(gate: Option<oneshot::Receiver<()>>, answer: impl Future<Output = T>) -> T {
+    if let Some(gate) = gate {
+        let _ = gate.await;
+    }
+    answer.await
 }
 
 impl SharedJournal for Journal {
@@ -151,12 +162,7 @@ impl SharedJournal for Journal {
         }
         let found = self.promises.lock().unwrap().get(&transaction).cloned();
         let gate = self.lookup_gate.lock().unwrap().take();
-        Box::pin(async move {
-            if let Some(gate) = gate {
-                let _ = gate.await;
-            }
-            Ok(found.unwrap_or(Lookup::Nothing))
-        })
+        Box::pin(pass(gate, async { Ok(found.unwrap_or(Lookup::Nothing)) }))
     }
 
     fn open_promises(&self) -> JournalFuture<'_, Vec<TransactionId>> {
@@ -175,10 +181,13 @@ impl SharedJournal for Journal {
     fn sync(&self) -> JournalFuture<'_, Witness> {
         Box::pin(async move {
             self.check("sync")?;
-            let _written = self.disk.lock().await;
-            let mut state = self.state.lock().unwrap();
-            state.witness.position.0 += 1;
-            Ok(state.witness)
+            drop(self.disk.lock().await);
+            let synced = self.answer(|state| {
+                state.witness.position.0 += 1;
+                state.witness
+            });
+            let gate = self.sync_gate.lock().unwrap().take();
+            pass(gate, synced).await
         })
     }
 
@@ -497,6 +506,30 @@ async fn a_commit_is_repeated_if_the_server_changes_before_its_sync() {
     assert_eq!(commits().last(), Some(&Generation(2)));
 }
 
+/// The cluster ignores an acknowledgement of an earlier generation, and delivers the Commit again.
+#[tokio::test]
+async fn a_commit_is_acknowledged_in_the_generation_of_its_sync() {
+    let coordinator = FakeCoordinator::start();
+    let journal = Journal::new();
+    let (_process, peer) = start(&coordinator, journal.clone()).await;
+    assert_eq!(peer.prepare(transaction(2), "x").await.unwrap().vote, Vote::Yes);
+    let (delay, gate) = oneshot::channel();
+    *journal.sync_gate.lock().unwrap() = Some(gate);
+    let failing_over = async {
+        eventually("the sync", || journal.sync_gate.lock().unwrap().is_none()).await;
+        journal.state.lock().unwrap().witness.generation = Generation(2);
+        let heartbeats = || journal.heartbeats.load(Ordering::Relaxed);
+        let before = heartbeats();
+        eventually("a heartbeat", || heartbeats() > before).await;
+        drop(delay);
+    };
+    let commit = || peer.commit_reached(Peer::commit_request(transaction(2)));
+    let (late, ()) = tokio::join!(commit(), failing_over);
+    assert_eq!(late.unwrap().generation, Generation(1));
+    assert_eq!(commit().await.unwrap().generation, Generation(2));
+    assert_eq!(*journal.commits.lock().unwrap(), [1, 2].map(Generation));
+}
+
 /// Like the commit of this process, that of another process may be missing on a promoted standby.
 #[tokio::test]
 async fn a_commit_of_another_process_is_looked_up_again_if_the_server_changes_before_its_sync() {
@@ -726,7 +759,7 @@ async fn heartbeats_continue_while_no_coordinator_answers() {
     journal.state.lock().unwrap().addresses.push(other);
     let heartbeats = || journal.heartbeats.load(Ordering::Relaxed);
     // Each attempt to register begins with a heartbeat, and further heartbeats follow while the attempt waits.
-    let attends = async {
+    let beating = async {
         held.begun().await;
         let mut before = heartbeats();
         held.begun().await;
@@ -735,7 +768,7 @@ async fn heartbeats_continue_while_no_coordinator_answers() {
             held.begun().await;
         }
     };
-    timeout(Duration::from_secs(60), attends).await.unwrap();
+    timeout(Duration::from_secs(60), beating).await.unwrap();
 }
 
 #[tokio::test]

@@ -15,7 +15,7 @@ use unanimo_trace::Span;
 use super::shards::Shards;
 use crate::branch::dependencies::Dependencies;
 use crate::branch::entry::{CallTask, ResourceCall};
-use crate::lifecycle::{Lifecycle, watched};
+use crate::lifecycle::{Lifecycle, spawn_tracked};
 
 pub(super) struct Dispatcher {
     /// The option `calls_at_once`.
@@ -68,7 +68,7 @@ impl Dispatcher {
         // Checks the lifecycle again: if the participant has stopped meanwhile, nothing would cancel the new task.
         if let (Ok(()), Some(entry)) = (self.lifecycle.check_running(), shard.get_mut(&transaction)) {
             entry.call = Some(CallTask {
-                task: self.tasks.spawn(watched(&self.lifecycle, call)),
+                task: spawn_tracked(&self.lifecycle, &self.tasks, call),
                 begun: Instant::now(),
             });
         }

@@ -11,7 +11,7 @@ use unanimo_core::{
 use unanimo_proto::PrepareVote;
 
 use crate::branch::dependencies::Dependencies;
-use crate::branch::entry::{Entry, Requester, ResourceCall};
+use crate::branch::entry::{Acknowledgement, Entry, Requester, ResourceCall};
 use crate::branch::in_doubt::BranchesInDoubt;
 use crate::branch::positions::JournalPositions;
 use crate::error::Refusal;
@@ -136,9 +136,12 @@ impl EffectRunner {
                     requester = requester.answer_vote(&self.answer(entry, vote));
                 }
                 BranchEffect::Acknowledge => {
-                    requester = requester.answer_acknowledged();
+                    let acknowledgement = Acknowledgement {
+                        synced_at: entry.synced_at,
+                    };
+                    requester = requester.answer_acknowledged(acknowledgement);
                     for waiter in entry.acknowledgements.drain(..) {
-                        waiter.reply(Ok(()));
+                        waiter.reply(Ok(acknowledgement));
                     }
                 }
                 BranchEffect::Inquire => self.in_doubt.queue_inquiry(entry.inquiry()),

@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use unanimo_core::participant::shared_commit_witness;
 use unanimo_core::table::Witness;
 use unanimo_core::{
-    BUSY, BranchInput, Generation, Operation, PrepareRequest, Prepared, Record, RequestHash, Resolution,
-    TransactionId, Vote,
+    BUSY, BranchInput, Operation, PrepareRequest, Prepared, Record, RequestHash, Resolution, TransactionId,
+    Vote,
 };
 use unanimo_proto::PrepareVote;
 use unanimo_proto::storage::{decode_participant_record, encode_participant_record};
@@ -292,26 +293,22 @@ impl ResourceCalls {
             .await
     }
 
-    /// Records durably in the shared journal that an operator has applied a Commit. None if the participant stops.
-    pub(crate) async fn share_settled(&self, end: &Record) -> Option<()> {
-        let (
-            Some(shared),
-            Record::Committed {
-                transaction,
-                request_hash,
-            },
-        ) = (&self.shared, end)
-        else {
-            return Some(());
-        };
-        let settle = || shared.journal.settle(*transaction, *request_hash);
+    /// Records durably in the shared journal that an operator has applied a Commit, and returns its witness. None if the participant stops.
+    pub(crate) async fn share_settled(
+        &self,
+        shared: &SharedCalls,
+        transaction: TransactionId,
+        request_hash: RequestHash,
+    ) -> Option<Witness> {
+        let settle = || shared.journal.settle(transaction, request_hash);
         loop {
             let generation = shared.generation();
-            self.supervisor.retry_for(*transaction, "settle", settle).await?;
+            self.supervisor.retry_for(transaction, "settle", settle).await?;
             // The acknowledgement needs a position that covers the operator's changes.
-            if self.sync_shared(shared).await? == generation {
-                return Some(());
+            if let Some(witness) = shared_commit_witness(generation, self.sync_shared(shared).await?) {
+                return Some(witness);
             }
+            self.supervisor.wait(POLL_INTERVAL).await?;
         }
     }
 
@@ -323,15 +320,11 @@ impl ResourceCalls {
         }
     }
 
-    /// Makes the earlier commits of one generation durable, and returns that generation. A later generation may lack them, because it may
-    /// run on a promoted standby. None if the participant stops.
-    pub(crate) async fn sync_shared(&self, shared: &SharedCalls) -> Option<Generation> {
-        let witness = self
-            .supervisor
-            .retry_until_done("sync", || shared.journal.sync())
-            .await?;
-        shared.note_synced(witness);
-        Some(witness.generation)
+    /// Makes the earlier commits of one generation durable: see [`shared_commit_witness`]. None if the participant stops.
+    pub(crate) async fn sync_shared(&self, shared: &SharedCalls) -> Option<Witness> {
+        self.supervisor
+            .retry_until_done("sync", || Box::pin(shared.sync()))
+            .await
     }
 }
 
