@@ -103,20 +103,6 @@ pub(crate) fn settle(names: &Names, transaction: TransactionId, request: Request
     ))
 }
 
-/// Reads which of these transactions have no mark in a table.
-pub(crate) fn find_missing(
-    names: &Names,
-    table: &str,
-    has_ended: &str,
-    transactions: &[TransactionId],
-) -> String {
-    let (participant, transactions) = (literal(&names.owner()), array(transactions));
-    format!(
-        "select committed from unnest({transactions}) committed where not exists (select from {table} \
-         where participant = {participant} and transaction = committed{has_ended})"
-    )
-}
-
 /// Deletes a batch of marks of earlier runs. Keeps the marks of transactions that were unfinished when this run started, because only those
 /// transactions can still get a repeated Commit.
 pub(crate) fn delete_old_marks(names: &Names, unfinished: &[TransactionId], limit: u32) -> String {

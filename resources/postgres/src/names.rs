@@ -116,6 +116,11 @@ impl Names {
         fnv1a(&self.owner()) ^ transaction.as_u128() as u64
     }
 
+    /// The lower half of the id whose [`lock_key`](Self::lock_key) this is.
+    pub(crate) fn lower_half_of(&self, lock_key: u64) -> u64 {
+        fnv1a(&self.owner()) ^ lock_key
+    }
+
     /// The `application_name` of the connection with this number.
     pub(crate) fn session(&self, number: u32) -> String {
         format!("{}/{number:08x}", self.application())

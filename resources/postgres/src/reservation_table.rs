@@ -10,7 +10,6 @@ use unanimo_core::RequestHash;
 use unanimo_participant::{ResourceError, Settlement, TransactionId};
 
 use crate::connections::connection::column;
-use crate::journal::tables::{delete_ended, forget_ended};
 use crate::marks::{FORCE_SYNCHRONOUS_COMMIT, OPEN_TRANSACTION_ID, array, delete_by_key};
 use crate::names::{Names, literal};
 use crate::server::Server;
@@ -167,34 +166,6 @@ pub(crate) fn delete_old_marks(names: &Names, unfinished: &[TransactionId], limi
 pub(crate) fn delete_marks(names: &Names, transactions: &[TransactionId]) -> String {
     let delete = delete_by_key(names, TABLE, transactions);
     format!("begin; {delete} and operation is null; commit")
-}
-
-/// Deletes the records that a crashed process has left behind for ended promises.
-pub(crate) fn delete_applied(names: &Names) -> String {
-    delete_ended(names, TABLE, "operation is null")
-}
-
-/// Deletes the records of these committed transactions.
-pub(crate) fn forget_applied(names: &Names, transactions: &[TransactionId]) -> String {
-    forget_ended(names, transactions, TABLE, "operation is null")
-}
-
-/// Deletes a batch of marks and records of closed transactions, but not the records of promises in doubt.
-pub(crate) fn delete_closed(names: &Names, below: TransactionId, limit: usize) -> [String; 2] {
-    let participant = literal(&names.owner());
-    let waits = format!(
-        "exists (select from {TABLE} where participant = {participant} and transaction = promise.transaction and operation is not null)"
-    );
-    [
-        (TABLE, "operation is null".to_owned()),
-        ("unanimo_promises", format!("not {waits}")),
-    ]
-    .map(|(table, has_ended)| {
-        format!(
-            "delete from {table} where ctid = any(array(select ctid from {table} promise where participant = {participant} \
-             and transaction < '{below}' and {has_ended} limit {limit})) returning 1"
-        )
-    })
 }
 
 /// A reservation without a decision.

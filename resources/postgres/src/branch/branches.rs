@@ -1,6 +1,6 @@
 //! The branches of the participant's current run, in memory.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use unanimo_participant::TransactionId;
@@ -139,11 +139,6 @@ impl<D: Driver> Branches<D> {
     /// The promises of this run that are not being rolled back.
     pub(crate) fn promised(&self) -> Vec<TransactionId> {
         self.filter(|branch| matches!(branch, Branch::Promised))
-    }
-
-    /// All branches that may have locks or changes.
-    pub(crate) fn known(&self) -> HashSet<TransactionId> {
-        self.lock().keys().copied().collect()
     }
 
     pub(crate) fn is_known(&self, transaction: TransactionId) -> bool {

@@ -15,7 +15,6 @@ use crate::connections::connection::column;
 use crate::connections::driver::Driver;
 use crate::connections::pool::Lease;
 use crate::server::{READ_ONLY, Server};
-use crate::{marks, reservation_table as table};
 
 /// Maximum number of commits remembered for this check. Each is kept until its mark is deleted. The newest commits suffice, because an
 /// asynchronous standby can lack only the tail of the log.
@@ -71,7 +70,7 @@ impl<D: Driver> FailoverCheck<D> {
     /// Removes these commits. Called before their marks are deleted. Checks the server first, because no operation may have reached it
     /// since a failover.
     pub(crate) async fn forget(&self, transactions: &[TransactionId]) -> Result<(), ResourceError> {
-        let rows = self.server.rows(&read_source(self.marks().0)).await?;
+        let rows = self.server.rows(&read_source(self.start.kind().table())).await?;
         let columns = [0, 1, 2].map(|index| column(rows.first(), index).to_owned());
         self.check_source(&columns).await?;
         let mut commits = self.commits();
@@ -100,7 +99,7 @@ impl<D: Driver> FailoverCheck<D> {
     }
 
     async fn check_data(&self, connection: &mut D::Connection) -> Result<(), ResourceError> {
-        let columns = D::run(connection, &read_source(self.marks().0)).await;
+        let columns = D::run(connection, &read_source(self.start.kind().table())).await;
         self.check_source(&columns.map_err(ResourceError::unavailable)?)
             .await
     }
@@ -135,14 +134,6 @@ impl<D: Driver> FailoverCheck<D> {
         Ok(())
     }
 
-    /// The table that stores the marks, and the SQL condition that selects them among its rows.
-    fn marks(&self) -> (&'static str, &'static str) {
-        match self.start.reserves() {
-            true => (table::TABLE, " and operation is null"),
-            false => (marks::TABLE, ""),
-        }
-    }
-
     /// Returns an error if commits are missing, or if the number of lost `promises` is not zero.
     async fn compare(&self, promises: usize) -> Result<(), ResourceError> {
         let committed: Vec<TransactionId> = self.commits().iter().copied().collect();
@@ -150,12 +141,7 @@ impl<D: Driver> FailoverCheck<D> {
         if promises == 0 && committed.is_empty() {
             return Ok(());
         }
-        let (table, has_ended) = self.marks();
-        let missing = marks::find_missing(&self.server.names, table, has_ended, &committed);
-        let missing = match self.start.reserves() {
-            true => missing,
-            false => marks::reading(&missing),
-        };
+        let missing = self.start.kind().find_unmarked(&self.server.names, &committed);
         let missing = self.server.rows(&missing).await?;
         // The participant may have deleted marks after the list was copied and before the query ran.
         let is_lost = |id: &TransactionId| self.commits().contains(id);

@@ -13,27 +13,9 @@ use crate::connections::driver::Driver;
 use crate::connections::pool::Pool;
 use crate::connections::target::with_setup_timeout;
 use crate::limits::ProcessDemand;
+use crate::promise_kind::PromiseKind;
 use crate::reservation_table as table;
 use crate::server::Server;
-
-/// How the server stores a promise.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Promises {
-    /// A prepared transaction.
-    Prepared,
-    /// A row in the table of reservations.
-    Reserved,
-}
-
-impl Promises {
-    /// The name of the API method that selects this kind. The shared journal stores this text, so it must not change.
-    pub(crate) fn name(self) -> &'static str {
-        match self {
-            Self::Prepared => "Postgres::operation",
-            Self::Reserved => "Postgres::reservation",
-        }
-    }
-}
 
 pub(crate) struct StartCheck {
     server: Arc<Server>,
@@ -45,7 +27,7 @@ pub(crate) struct StartCheck {
     hold_connections: AtomicUsize,
     /// The highest number of concurrent processes so far.
     max_processes: AtomicUsize,
-    promises: OnceCell<Promises>,
+    promises: OnceCell<PromiseKind>,
 }
 
 impl StartCheck {
@@ -66,9 +48,14 @@ impl StartCheck {
         }
     }
 
+    /// The kind of promises with which the participant has started. Prepared transactions before the start.
+    pub(crate) fn kind(&self) -> PromiseKind {
+        self.promises.get().copied().unwrap_or(PromiseKind::Prepared)
+    }
+
     /// Whether the participant has started with reservations.
     pub(crate) fn reserves(&self) -> bool {
-        self.promises.get() == Some(&Promises::Reserved)
+        self.kind() == PromiseKind::Reserved
     }
 
     /// Makes the participant store its promises as prepared transactions. Idempotent.
@@ -85,7 +72,7 @@ impl StartCheck {
                      a switch also needs a new participant name",
                 ));
             }
-            Ok(Promises::Prepared)
+            Ok(PromiseKind::Prepared)
         });
         started.await.map(drop)
     }
@@ -110,7 +97,7 @@ impl StartCheck {
             // server has reached its connection limit.
             let opened = decisions.open().await;
             opened.map_err(ResourceError::unavailable)?;
-            Ok(Promises::Reserved)
+            Ok(PromiseKind::Reserved)
         });
         started.await.map(drop)
     }

@@ -1,8 +1,9 @@
 //! Compares this run's promises with the server's, and reports promises that were lost and transactions that reappeared.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use unanimo_participant::database::find_reappeared;
 use unanimo_participant::{ResourceError, TransactionId};
 
 use super::start::StartCheck;
@@ -11,8 +12,8 @@ use crate::connections::connection::column;
 use crate::connections::driver::Driver;
 use crate::journal::tables;
 use crate::metrics::Metrics;
-use crate::reservation_table as table;
-use crate::server::Server;
+use crate::reservation_table::{self as table, OpenReservation};
+use crate::server::{PreparedTransaction, Server};
 
 pub(crate) struct PromiseSweep<D: Driver> {
     server: Arc<Server>,
@@ -40,12 +41,16 @@ impl<D: Driver> PromiseSweep<D> {
 
     /// Checks prepared transactions, and updates the metrics.
     pub(crate) async fn sweep_prepared(&self) -> Result<(), ResourceError> {
-        let (before, known) = (self.branches.promised(), self.branches.known());
+        let before = self.branches.promised();
         let prepared = self.server.prepared().await?;
-        // Reappeared transactions are only reported, not rolled back, because this run may have committed them.
-        let incarnation = self.server.names.incarnation;
-        let own = prepared.iter().filter(|one| one.incarnation == incarnation);
-        let mut reappeared = own.filter(|one| self.has_ended(one.transaction, &known)).count();
+        let own = |prepared: &[PreparedTransaction]| -> Vec<TransactionId> {
+            let own = prepared
+                .iter()
+                .filter(|one| one.incarnation == self.server.names.incarnation);
+            own.map(|one| one.transaction).collect()
+        };
+        let list_again = async { Ok(own(&self.server.prepared().await?)) };
+        let mut reappeared = self.count_reappeared(own(&prepared), list_again).await?;
         if self.shares_journal {
             reappeared += self.count_unrecorded().await?;
         }
@@ -71,13 +76,17 @@ impl<D: Driver> PromiseSweep<D> {
 
     /// Checks reservations, and updates the metrics.
     pub(crate) async fn sweep_reservations(&self) -> Result<(), ResourceError> {
-        let (before, known) = (self.branches.promised(), self.branches.known());
+        let before = self.branches.promised();
         let open = table::list_open(&self.server).await?;
         // With a shared journal no process keeps its promises in memory, so every reservation would look as if it had ended.
-        let own = open
-            .iter()
-            .filter(|one| one.is_from_this_run && !self.shares_journal);
-        let reappeared = own.filter(|one| self.has_ended(one.transaction, &known)).count();
+        let own = |open: &[OpenReservation]| -> Vec<TransactionId> {
+            let own = open
+                .iter()
+                .filter(|one| one.is_from_this_run && !self.shares_journal);
+            own.map(|one| one.transaction).collect()
+        };
+        let list_again = async { Ok(own(&table::list_open(&self.server).await?)) };
+        let reappeared = self.count_reappeared(own(&open), list_again).await?;
         let oldest = open.iter().map(|one| one.age).max().unwrap_or_default();
         let listed = open.iter().map(|one| one.transaction).collect();
         let lost = self.count_lost(before, listed).await?;
@@ -85,15 +94,19 @@ impl<D: Driver> PromiseSweep<D> {
         Ok(())
     }
 
-    /// Whether this run has ended a promise that the server still lists. If so, logs an error. `known` was read before the server's list.
-    fn has_ended(&self, transaction: TransactionId, known: &HashSet<TransactionId>) -> bool {
-        let has_ended = !known.contains(&transaction) && !self.branches.is_known(transaction);
-        if has_ended {
+    /// Logs and counts the promises of [`find_reappeared`]. Does not roll them back, because this run may have committed them.
+    async fn count_reappeared(
+        &self,
+        listed: Vec<TransactionId>,
+        list_again: impl Future<Output = Result<Vec<TransactionId>, ResourceError>>,
+    ) -> Result<usize, ResourceError> {
+        let reappeared = find_reappeared(listed, |one| self.branches.is_known(one), list_again).await?;
+        for transaction in &reappeared {
             let participant = &self.server.names.participant;
             tracing::error!(%participant, %transaction, "an ended promise has reappeared at the server, after a failover to a \
                 stale standby; restart the service, which compares its journal with the server");
         }
-        has_ended
+        Ok(reappeared.len())
     }
 
     /// Counts this run's promises that the server has lost.

@@ -22,9 +22,9 @@ use crate::checks::sweep::PromiseSweep;
 use crate::connections::driver::Driver;
 use crate::connections::failure::Failure;
 use crate::connections::pool::Pool;
-use crate::journal::tables;
 use crate::names::Incarnation;
 use crate::options::PostgresOptions;
+use crate::promise_kind::PromiseKind;
 use crate::server::{Server, TIMEOUT};
 
 pub(crate) struct Database<D: Driver> {
@@ -334,8 +334,7 @@ impl<D: Driver> Database<D> {
     /// earlier runs.
     pub(crate) async fn forget(&self, transactions: &[TransactionId]) -> Result<(), ResourceError> {
         if self.shares_journal() {
-            let delete = tables::forget_committed(&self.server.names, transactions);
-            return self.server.rows(&delete).await.map(drop);
+            return self.journal.forget(PromiseKind::Prepared, transactions).await;
         }
         let delete_old_marks = |unfinished: Vec<TransactionId>| async move {
             while self.server.delete_marks(&unfinished).await? {}

@@ -12,10 +12,11 @@ use unanimo_participant::shared_journal::{Lookup, SharedState, UNREGISTERED};
 use unanimo_participant::{Bytes, ResourceError, TransactionId};
 
 use crate::branch::branches::Branches;
-use crate::checks::start::{Promises, StartCheck};
+use crate::checks::start::StartCheck;
 use crate::connections::connection::column;
 use crate::connections::driver::Driver;
 use crate::journal::{Journal, RecordResult, tables};
+use crate::promise_kind::PromiseKind;
 use crate::server::Server;
 
 /// Retry interval for writing the record of a promise.
@@ -27,13 +28,16 @@ pub(crate) const ORPHAN_AGE: Duration = Duration::from_secs(2);
 /// How long a lookup waits for the server to end the session of a dead process.
 const SESSION_END_TIMEOUT: Duration = Duration::from_millis(500);
 
+/// Maximum rows that one statement deletes, so that it does not delay concurrent promises for long.
+const DELETE_BATCH: usize = 10_000;
+
 pub(crate) struct JournalClient<D: Driver> {
     server: Arc<Server>,
     branches: Arc<Branches<D>>,
     start: Arc<StartCheck>,
     journal: Journal,
     /// The kind of promises that this process has claimed.
-    claimed: OnceLock<Promises>,
+    claimed: OnceLock<PromiseKind>,
     /// Maximum wait for the cluster's confirmation after a restart of the server.
     confirmation_timeout: Duration,
 }
@@ -87,16 +91,52 @@ impl<D: Driver> JournalClient<D> {
             .map_err(|_| ResourceError::unavailable(UNREGISTERED))
     }
 
-    /// See [`Journal::is_clean_up_due`].
-    pub(crate) fn is_clean_up_due(&self) -> bool {
-        self.journal.is_clean_up_due()
+    /// Deletes the records that crashed processes have left behind, if that is [due](Journal::is_clean_up_due).
+    pub(crate) async fn clean_up(&self, kind: PromiseKind) -> Result<(), ResourceError> {
+        if self.journal.is_clean_up_due() {
+            self.server
+                .rows(&tables::delete_committed(&self.server.names, kind))
+                .await?;
+        }
+        Ok(())
+    }
+
+    /// Deletes the records of these committed transactions.
+    pub(crate) async fn forget(
+        &self,
+        kind: PromiseKind,
+        transactions: &[TransactionId],
+    ) -> Result<(), ResourceError> {
+        let delete = tables::forget_committed(&self.server.names, kind, transactions);
+        self.server.rows(&delete).await.map(drop)
+    }
+
+    /// Raises the watermark, and deletes the marks and records below it.
+    ///
+    /// A branch that wrote its record under the earlier watermark may still promise, and then needs that record and the mark of an earlier
+    /// commit. Such a branch holds its lock, so its rows are left to the next call.
+    pub(crate) async fn close_below(
+        &self,
+        kind: PromiseKind,
+        below: TransactionId,
+    ) -> Result<(), ResourceError> {
+        let names = &self.server.names;
+        self.server.rows(&tables::close(names, below)).await?;
+        // A separate statement, so that the snapshot of each deletion includes the promises of branches that were unlocked before.
+        let locks = self.server.rows(tables::SELECT_LOCK_KEYS).await?;
+        let keys = locks.iter().filter_map(|row| column(Some(row), 0).parse().ok());
+        let keys: Vec<u64> = keys.map(i64::cast_unsigned).collect();
+        for delete in tables::delete_closed(names, kind, below, &keys, DELETE_BATCH) {
+            while self.server.rows(&delete).await?.len() == DELETE_BATCH {}
+        }
+        Ok(())
     }
 
     /// Binds the participant's name to one kind of promises, and fails if the name is already bound to the other kind.
     ///
     /// Each kind has its own table of marks, so a process of the other kind would run a repeated Prepare again. The binding is permanent,
     /// because a suspended process looks like a dead one, and a Prepare may be repeated for a whole retention window.
-    async fn claim_kind(&self, kind: Promises) -> Result<(), ResourceError> {
+    async fn claim_kind(&self, kind: PromiseKind) -> Result<(), ResourceError> {
         let (names, own) = (&self.server.names, kind.name());
         let rows = self.server.rows(&tables::claim_kind(names, own)).await?;
         let stored = column(rows.first(), 0);
@@ -116,7 +156,7 @@ impl<D: Driver> JournalClient<D> {
     pub(crate) async fn read_shared_state(
         &self,
         address: &str,
-        kind: Promises,
+        kind: PromiseKind,
     ) -> Result<SharedState, ResourceError> {
         let names = &self.server.names;
         // Claims the kind before the first heartbeat, so that coordinators never get the address of a process whose claim is refused.

@@ -12,16 +12,13 @@ use super::instance::Database;
 use super::journal_client::ORPHAN_AGE;
 use crate::branch::refusal::{refuse_promise, refuse_unrecorded};
 use crate::branch::session::PrepareResult;
-use crate::checks::start::Promises;
 use crate::connections::driver::Driver;
 use crate::connections::failure::Failure;
-use crate::journal::{RecordResult, tables};
+use crate::journal::RecordResult;
 use crate::marks;
 use crate::names::Incarnation;
+use crate::promise_kind::PromiseKind;
 use crate::server::TIMEOUT;
-
-/// Maximum rows that one statement deletes, so that it does not delay concurrent promises for long.
-const DELETE_BATCH: u32 = 10_000;
 
 /// The [`SharedJournal`] of a service with prepared transactions.
 pub(crate) struct PreparedJournal<D: Driver>(pub(crate) Arc<Database<D>>);
@@ -32,7 +29,7 @@ impl<D: Driver> SharedJournal for PreparedJournal<D> {
             self.0.start_preparing().await?;
             self.0
                 .journal()
-                .read_shared_state(address, Promises::Prepared)
+                .read_shared_state(address, PromiseKind::Prepared)
                 .await
         })
     }
@@ -68,10 +65,7 @@ impl<D: Driver> SharedJournal for PreparedJournal<D> {
 
     fn open_promises(&self) -> JournalFuture<'_, Vec<TransactionId>> {
         Box::pin(async move {
-            if self.0.journal().is_clean_up_due() {
-                let delete = tables::delete_committed(&self.0.server().names);
-                self.0.server().rows(&delete).await?;
-            }
+            self.0.journal().clean_up(PromiseKind::Prepared).await?;
             let prepared = self.0.server().prepared().await?.into_iter();
             let old = prepared.filter(|one| one.incarnation == Incarnation::SHARED && one.age > ORPHAN_AGE);
             self.0
@@ -93,15 +87,7 @@ impl<D: Driver> SharedJournal for PreparedJournal<D> {
     }
 
     fn close_below(&self, below: TransactionId) -> JournalFuture<'_, ()> {
-        Box::pin(async move {
-            let names = &self.0.server().names;
-            self.0.server().rows(&tables::close(names, below)).await?;
-            let closed = |table| tables::delete_closed(names, table, below, DELETE_BATCH);
-            for delete in [closed("unanimo_promises"), marks::writing(&closed(marks::TABLE))] {
-                while self.0.server().rows(&delete).await?.len() as u32 == DELETE_BATCH {}
-            }
-            Ok(())
-        })
+        Box::pin(self.0.journal().close_below(PromiseKind::Prepared, below))
     }
 }
 

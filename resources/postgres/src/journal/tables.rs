@@ -9,6 +9,7 @@ use unanimo_participant::TransactionId;
 use crate::connections::statements::Statement;
 use crate::marks::{self, FORCE_SYNCHRONOUS_COMMIT, SETTING, array};
 use crate::names::{Incarnation, Names, literal};
+use crate::promise_kind::PromiseKind;
 
 /// Identifies one run of the server, by its start time. On a physical backup or a promoted standby this value always differs, unlike the
 /// system identifier and the timeline, which a copy has in common with the original.
@@ -292,40 +293,23 @@ pub(crate) fn unrecorded(names: &Names) -> String {
 }
 
 /// Deletes the records that a crashed process has left behind for committed transactions.
-pub(crate) fn delete_committed(names: &Names) -> String {
-    marks::reading(&delete_ended(names, marks::TABLE, "true"))
-}
-
-/// Deletes the records of promises that have ended according to `table`, which keeps the outcome of each transaction for a whole retention
-/// window. The `limit` makes the server look up each promise by its key. Without it the server might join the tables by a scan.
-pub(crate) fn delete_ended(names: &Names, table: &str, has_ended: &str) -> String {
-    let participant = literal(&names.owner());
-    format!(
+pub(crate) fn delete_committed(names: &Names, kind: PromiseKind) -> String {
+    let (participant, mark) = (
+        literal(&names.owner()),
+        kind.select_mark(names, "promise.transaction"),
+    );
+    kind.reading(format!(
         "set local synchronous_commit = off; delete from unanimo_promises where ctid = any(array( \
-         select promise.ctid from unanimo_promises promise, lateral (select from {table} \
-         where participant = {participant} and transaction = promise.transaction and {has_ended} limit 1) ended \
-         where promise.participant = {participant}))"
-    )
+         select ctid from unanimo_promises promise where participant = {participant} and exists ({mark})))"
+    ))
 }
 
-/// Deletes the records of these committed transactions.
-pub(crate) fn forget_committed(names: &Names, transactions: &[TransactionId]) -> String {
-    marks::reading(&forget_ended(names, transactions, marks::TABLE, "true"))
-}
-
-/// Like [`delete_ended`], for these transactions only. The check of `table` is needed because a retry may reach a promoted standby that
-/// still has the promise. The `offset` makes the server look up each row by its key.
-pub(crate) fn forget_ended(
-    names: &Names,
-    transactions: &[TransactionId],
-    table: &str,
-    has_ended: &str,
-) -> String {
+/// Deletes the records of these committed transactions. Checks their marks, because a retry may reach a promoted standby that still has
+/// the promise.
+pub(crate) fn forget_committed(names: &Names, kind: PromiseKind, transactions: &[TransactionId]) -> String {
     let delete = marks::delete_by_key(names, "unanimo_promises", transactions);
-    format!(
-        "{delete} and exists (select from {table} where participant = unanimo_promises.participant \
-         and transaction = unanimo_promises.transaction and {has_ended} offset 0)"
-    )
+    let mark = kind.select_mark(names, "unanimo_promises.transaction");
+    kind.reading(format!("{delete} and exists ({mark})"))
 }
 
 /// Reads the position of the record of a promise.
@@ -360,22 +344,48 @@ pub(crate) fn close(names: &Names, below: TransactionId) -> String {
     )
 }
 
-/// Deletes from a table at most `limit` rows of transactions below the watermark. Keeps the rows of prepared transactions.
-pub(crate) fn delete_closed(names: &Names, table: &str, below: TransactionId, limit: u32) -> String {
-    let (participant, prefix) = (literal(&names.owner()), literal(&names.prefix()));
-    format!(
-        "delete from {table} where ctid = any(array(select ctid from {table} where participant = {participant} \
-         and transaction < '{below}' and not exists (select from pg_prepared_xacts \
-         where gid = {prefix} || {table}.transaction::text || '/{}') limit {limit})) returning 1",
-        Incarnation::SHARED
-    )
+/// Reads the keys of the advisory locks in this database, among them those of [`LOCK`].
+pub(crate) const SELECT_LOCK_KEYS: &str = "select distinct (classid::bigint << 32) | objid::bigint from pg_locks \
+     where locktype = 'advisory' and objsubid = 1 and database = (select oid from pg_database where datname = current_database())";
+
+/// Two statements that each delete at most `limit` rows of transactions below the watermark: records, and marks.
+///
+/// They keep the rows of open promises, and of branches whose lock is among `lock_keys`. They delete nothing on a promoted standby that
+/// lacks the watermark, because it would accept a repeated Prepare.
+pub(crate) fn delete_closed(
+    names: &Names,
+    kind: PromiseKind,
+    below: TransactionId,
+    lock_keys: &[u64],
+    limit: usize,
+) -> [String; 2] {
+    let participant = literal(&names.owner());
+    let locked: Vec<String> = lock_keys
+        .iter()
+        .map(|key| format!("{:016x}", names.lower_half_of(*key)))
+        .collect();
+    let locked = locked.join(",");
+    let delete = |table: &str, condition: &str| {
+        format!(
+            "delete from {table} where ctid = any(array(select ctid from {table} closed where participant = {participant} \
+             and transaction < '{below}' and {condition} \
+             and encode(substring(uuid_send(transaction) from 9), 'hex') <> all('{{{locked}}}') \
+             and exists (select from unanimo_participants where participant = {participant} and closed_below >= '{below}') \
+             limit {limit})) returning 1"
+        )
+    };
+    let promise = kind.select_open_promise(names, "closed.transaction");
+    [
+        delete("unanimo_promises", &format!("not exists ({promise})")),
+        kind.writing(delete(kind.table(), kind.is_mark())),
+    ]
 }
 
 #[cfg(test)]
 mod tests {
     use local_processes::PostgresServer;
     use tokio_postgres::{Client, NoTls, SimpleQueryMessage};
-    use unanimo_core::Timestamp;
+    use unanimo_core::{RequestHash, Timestamp};
 
     use super::*;
     use crate::reservation_table;
@@ -456,8 +466,8 @@ mod tests {
         let (names, batch) = (names(), [2, 3, 1].map(transaction));
         for statements in [
             select_recorded(&names, &batch),
-            forget_committed(&names, &batch),
-            reservation_table::forget_applied(&names, &batch),
+            forget_committed(&names, PromiseKind::Prepared, &batch),
+            forget_committed(&names, PromiseKind::Reserved, &batch),
             marks::delete(&names, &batch),
             reservation_table::delete_marks(&names, &batch),
         ] {
@@ -484,6 +494,25 @@ mod tests {
         }
         let left = first_column(&client, "select transaction from unanimo_promises").await;
         assert_eq!(left, [prepared.to_string()]);
+    }
+
+    #[tokio::test]
+    async fn marks_are_kept_on_a_server_that_lacks_the_watermark() {
+        let folder = tempfile::tempdir().unwrap();
+        let (_server, client) = start(&folder).await;
+        let (names, below) = (names(), transaction(2));
+        for statements in [
+            PARTICIPANTS,
+            marks::CREATE,
+            &begin_generation(&names, None),
+            &marks::settle(&names, transaction(1), RequestHash::NONE),
+        ] {
+            client.batch_execute(statements).await.unwrap();
+        }
+        let [_, delete_marks] = delete_closed(&names, PromiseKind::Prepared, below, &[], 10);
+        assert!(first_column(&client, &delete_marks).await.is_empty());
+        client.batch_execute(&close(&names, below)).await.unwrap();
+        assert_eq!(first_column(&client, &delete_marks).await, ["1"]);
     }
 
     #[tokio::test]

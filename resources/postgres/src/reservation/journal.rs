@@ -9,13 +9,11 @@ use unanimo_core::{BUSY, Generation, RequestHash};
 use unanimo_participant::shared_journal::{JournalFuture, Lookup, Promise, SharedJournal, SharedState};
 use unanimo_participant::{Bytes, ResourceError, TransactionId};
 
-use super::BATCH;
 use super::decision::run;
 use crate::branch::refusal::{refuse_promise, refuse_unrecorded};
-use crate::checks::start::Promises;
 use crate::connections::driver::Driver;
 use crate::database::{Database, ORPHAN_AGE};
-use crate::journal::tables;
+use crate::promise_kind::PromiseKind;
 use crate::reservation_table as table;
 
 pub(super) struct ReservationJournal<D: Driver>(pub(super) Arc<Database<D>>);
@@ -26,7 +24,7 @@ impl<D: Driver> SharedJournal for ReservationJournal<D> {
             self.0.start_reserving().await?;
             self.0
                 .journal()
-                .read_shared_state(address, Promises::Reserved)
+                .read_shared_state(address, PromiseKind::Reserved)
                 .await
         })
     }
@@ -66,10 +64,7 @@ impl<D: Driver> SharedJournal for ReservationJournal<D> {
     fn open_promises(&self) -> JournalFuture<'_, Vec<TransactionId>> {
         Box::pin(async move {
             let database = &self.0;
-            if database.journal().is_clean_up_due() {
-                let delete = table::delete_applied(&database.server().names);
-                database.server().rows(&delete).await?;
-            }
+            database.journal().clean_up(PromiseKind::Reserved).await?;
             let waiting = table::list_open(database.server()).await?.into_iter();
             let old = waiting.filter(|one| one.age > ORPHAN_AGE);
             database
@@ -92,14 +87,7 @@ impl<D: Driver> SharedJournal for ReservationJournal<D> {
     }
 
     fn close_below(&self, below: TransactionId) -> JournalFuture<'_, ()> {
-        Box::pin(async move {
-            let server = self.0.server();
-            server.rows(&tables::close(&server.names, below)).await?;
-            for delete in table::delete_closed(&server.names, below, BATCH) {
-                while server.rows(&delete).await?.len() == BATCH {}
-            }
-            Ok(())
-        })
+        Box::pin(self.0.journal().close_below(PromiseKind::Reserved, below))
     }
 }
 

@@ -23,6 +23,7 @@ use crate::connections::driver::{BoxError, Driver};
 use crate::connections::failure::Failure;
 use crate::connections::sql::{Sql, TokioPostgres};
 use crate::database::Database;
+use crate::promise_kind::PromiseKind;
 use crate::reservation_table as table;
 use decision::End;
 pub use holds::Holds;
@@ -338,8 +339,10 @@ impl<R: Reservation<D::Connection>, D: Driver> ResourceManager for Reservations<
     async fn forget(&self, transactions: &[TransactionId]) -> Result<(), ResourceError> {
         let database = &self.database;
         if database.shares_journal() {
-            let delete = table::forget_applied(&database.server().names, transactions);
-            return database.server().rows(&delete).await.map(drop);
+            return database
+                .journal()
+                .forget(PromiseKind::Reserved, transactions)
+                .await;
         }
         database
             .earlier_runs()

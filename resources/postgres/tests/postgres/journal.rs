@@ -306,6 +306,40 @@ async fn assert_later_promise_keeps_record(
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_repeated_prepare_is_refused_although_its_id_closes_after_the_record() {
+    let world = World::new("closing_repeat").await;
+    let (postgres, journal) = start_registered(&world.options(), "127.0.0.1:1").await;
+    let (tx, hash) = (transaction(1), RequestHash::NONE);
+    postgres.prepare(tx, take_seat(1)).await.unwrap();
+    journal.promise(tx, hash, "first".into()).await.unwrap();
+    postgres.commit(tx, Bytes::new()).await.unwrap();
+    postgres.forget(&[tx]).await.unwrap();
+    let delay = "create function wait() returns trigger language plpgsql as \
+                 $$ begin perform pg_advisory_xact_lock_shared(88); return new; end $$; \
+                 create trigger wait before insert on unanimo_marks for each row execute function wait(); \
+                 select pg_advisory_lock(88)";
+    world.client.batch_execute(delay).await.unwrap();
+    postgres.prepare(tx, take_seat(2)).await.unwrap();
+    let closing = async {
+        world
+            .wait_until("select exists (select from unanimo_promises)")
+            .await;
+        journal.close_below(transaction(2)).await.unwrap();
+        world
+            .client
+            .batch_execute("select pg_advisory_unlock(88)")
+            .await
+            .unwrap();
+    };
+    let (repeated, ()) = tokio::join!(journal.promise(tx, hash, "second".into()), closing);
+    assert_eq!(repeated.unwrap(), Promise::Elsewhere);
+
+    let below = transaction(3);
+    journal.close_below(below).await.unwrap();
+    assert_eq!(journal.find(tx).await.unwrap(), Lookup::Closed { below });
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_refused_promise_leaves_the_record_of_another_process_alone() {
     let world = World::new("two_records").await;
     let (one, records) = start_registered(&world.options(), "127.0.0.1:1").await;

@@ -140,7 +140,7 @@ async fn no_process_cancels_a_reservation_after_a_manual_abort() {
     assert_eq!(world.lamps().await, (20, 0));
 }
 
-/// One process may still be committing the reservation of a late Prepare while another process applies the Abort.
+/// One process may still be committing the reservation of a late Prepare while another process applies the Abort, and closes the id.
 #[tokio::test]
 async fn an_abort_leaves_the_record_of_a_reservation_that_is_being_committed() {
     let world = World::with_stock("late_reservation").await;
@@ -161,6 +161,8 @@ async fn an_abort_leaves_the_record_of_a_reservation_that_is_being_committed() {
         .wait_until("select exists (select from unanimo_promises)")
         .await;
     other.abort(transaction(1), Some(Bytes::new())).await.unwrap();
+    let below = transaction(2);
+    other_journal.close_below(below).await.unwrap();
     let unlock = "select pg_advisory_unlock(87); drop trigger wait on unanimo_reservations";
     world.client.batch_execute(unlock).await.unwrap();
     assert!(matches!(promise.await.unwrap().unwrap(), Promise::Yes(_)));
@@ -168,5 +170,8 @@ async fn an_abort_leaves_the_record_of_a_reservation_that_is_being_committed() {
     let found = other_journal.find(transaction(1)).await.unwrap();
     assert!(matches!(found, Lookup::Promised { .. }), "{found:?}");
     other.abort(transaction(1), Some(Bytes::new())).await.unwrap();
-    assert_eq!(other_journal.find(transaction(1)).await.unwrap(), Lookup::Nothing);
+    assert_eq!(
+        other_journal.find(transaction(1)).await.unwrap(),
+        Lookup::Closed { below }
+    );
 }
