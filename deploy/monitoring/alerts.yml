@@ -86,7 +86,7 @@ groups:
           action: See "Branches changed by hand" in docs/operations/runbook.md.
       - alert: UnanimoPromiseLost
         # A participant without a data folder finds a lost promise only at its Commit. Then UnanimoBranchStuck or UnanimoRuleBroken fires.
-        expr: unanimo_postgres_lost_promises > 0 or unanimo_mariadb_lost_promises > 0 or unanimo_postgres_reappeared_transactions > 0
+        expr: unanimo_postgres_lost_promises > 0 or unanimo_mariadb_lost_promises > 0 or unanimo_postgres_reappeared_transactions > 0 or unanimo_mariadb_reappeared_transactions > 0
         labels: {severity: page}
         annotations:
           summary: The database of {{ $labels.participant }} has lost or brought back {{ $value }} promises.

@@ -63,6 +63,17 @@ impl MariaDbServer {
         Ok(server)
     }
 
+    /// Starts a server that writes its log only at commits, so that a kill loses all other changes. Its folder is a new one in `parent`,
+    /// which must not be in `/dev/shm`: there the server maps its log into memory, and a kill loses nothing.
+    pub fn start_without_background_flush(parent: &Path, name: &str) -> Result<Self, ServerError> {
+        // Each update of persistent statistics is a commit.
+        let settings = [
+            ("innodb-flush-log-at-timeout", "2700"),
+            ("innodb-stats-persistent", "0"),
+        ];
+        Self::start(&parent.join(format!("{name}-{}", std::process::id())), &settings)
+    }
+
     /// The connection string for a database, as `root`.
     pub fn url(&self, database: &str) -> String {
         format!("mysql://root@{}/{database}", self.address())

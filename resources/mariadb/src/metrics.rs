@@ -9,15 +9,17 @@ use unanimo_participant::ParticipantId;
 const PROMISES: &str = "unanimo_mariadb_promises";
 const OLDEST: &str = "unanimo_mariadb_oldest_promise_seconds";
 const LOST: &str = "unanimo_mariadb_lost_promises";
+const REAPPEARED: &str = "unanimo_mariadb_reappeared_transactions";
 
 #[cfg(test)]
-const ALL: [&str; 3] = [PROMISES, OLDEST, LOST];
+const ALL: [&str; 4] = [PROMISES, OLDEST, LOST, REAPPEARED];
 
 /// The metrics of one participant.
 pub(crate) struct Metrics {
     promises: Gauge,
     oldest: Gauge,
     lost: Gauge,
+    reappeared: Gauge,
 }
 
 impl Metrics {
@@ -37,13 +39,20 @@ impl Metrics {
             Unit::Count,
             "Promises that the server has lost. Anything but zero is an alarm."
         );
+        describe_gauge!(
+            REAPPEARED,
+            Unit::Count,
+            "Ended promises that the server has again. Anything but zero is an alarm."
+        );
         let name = participant.to_string();
         let metrics = Self {
             promises: gauge!(PROMISES, "participant" => name.clone()),
             oldest: gauge!(OLDEST, "participant" => name.clone()),
-            lost: gauge!(LOST, "participant" => name),
+            lost: gauge!(LOST, "participant" => name.clone()),
+            reappeared: gauge!(REAPPEARED, "participant" => name),
         };
         metrics.lost.set(0.0);
+        metrics.reappeared.set(0.0);
         metrics
     }
 
@@ -51,10 +60,11 @@ impl Metrics {
         clippy::cast_precision_loss,
         reason = "a gauge is a float, and counts stay far below 2^53"
     )]
-    pub(crate) fn set(&self, promises: usize, oldest: Duration, lost: usize) {
+    pub(crate) fn set(&self, promises: usize, oldest: Duration, lost: usize, reappeared: usize) {
         self.promises.set(promises as f64);
         self.oldest.set(oldest.as_secs_f64());
         self.lost.set(lost as f64);
+        self.reappeared.set(reappeared as f64);
     }
 }
 

@@ -257,7 +257,19 @@ impl<R: Reservation> Reservations<R> {
             None => try_with_timeout(session.run("commit")).await?,
         }
         session.end();
+        if let (End::Cancel, None) = (end, &found) {
+            self.flush_earlier_attempt().await?;
+        }
         Ok(found.is_some())
+    }
+
+    /// Waits for the commit of an earlier attempt, which may have deleted a reservation and not be durable yet. Does nothing with a shared
+    /// journal, where any process ends a reservation that a crash brings back.
+    async fn flush_earlier_attempt(&self) -> Result<(), ResourceError> {
+        match self.database.names().shares_journal {
+            true => Ok(()),
+            false => self.database.flush().await,
+        }
     }
 
     /// The statement that records the end of a reservation in its row.
@@ -441,7 +453,9 @@ impl<R: Reservation> ResourceManager for Reservations<R> {
             self.database.change(&settle, Params::Empty).await?;
         }
         self.database.branches().expect_rollback(transaction);
-        self.database.change(end, table::key(names, transaction)).await?;
+        if self.database.change(end, table::key(names, transaction)).await? == 0 {
+            self.flush_earlier_attempt().await?;
+        }
         self.database.branches().remove(transaction);
         Ok(())
     }

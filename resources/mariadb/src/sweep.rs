@@ -1,13 +1,15 @@
-//! Periodic check of the server: exports the number and age of the promises, and reports those that were lost.
+//! Periodic check of the server: exports the number and age of the promises, and reports those that were lost or have reappeared.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use unanimo_participant::database::find_reappeared;
 use unanimo_participant::{ResourceError, TransactionId};
 
 use crate::branch::database::Database;
 use crate::metrics::Metrics;
+use crate::table;
 use crate::xa_branch::XaBranches;
 
 /// The promises of a run: reservations or XA branches.
@@ -21,6 +23,9 @@ pub(crate) trait PromiseSource: Send + Sync + 'static {
 
     /// The promises that the server has.
     fn list(&self) -> impl Future<Output = Result<Vec<TransactionId>, ResourceError>> + Send;
+
+    /// Those of them that this run has made, and that only it can end.
+    fn list_own(&self) -> impl Future<Output = Result<Vec<TransactionId>, ResourceError>> + Send;
 }
 
 /// The source for a participant with reservations. With XA, the source is [`XaBranches`], which owns the `Database`.
@@ -31,6 +36,14 @@ impl PromiseSource for Database {
 
     async fn list(&self) -> Result<Vec<TransactionId>, ResourceError> {
         self.reservations().await
+    }
+
+    async fn list_own(&self) -> Result<Vec<TransactionId>, ResourceError> {
+        if self.names().shares_journal {
+            return Ok(Vec::new());
+        }
+        let rows: Vec<String> = self.read(&table::own_reservations(self.names())).await?;
+        Ok(rows.iter().filter_map(|row| row.parse().ok()).collect())
     }
 }
 
@@ -51,6 +64,17 @@ impl PromiseSource for XaBranches {
     async fn list(&self) -> Result<Vec<TransactionId>, ResourceError> {
         let prepared = self.database().recover().await?.into_iter();
         Ok(prepared.map(|(transaction, _)| transaction).collect())
+    }
+
+    async fn list_own(&self) -> Result<Vec<TransactionId>, ResourceError> {
+        let (prepared, run) = (
+            self.database().recover().await?,
+            self.database().names().incarnation,
+        );
+        let own = prepared
+            .into_iter()
+            .filter(|(_, incarnation)| *incarnation == run);
+        Ok(own.map(|(transaction, _)| transaction).collect())
     }
 }
 
@@ -87,7 +111,14 @@ async fn sweep(
     source.abort_interrupted().await?;
     let listed: BTreeSet<TransactionId> = source.list().await?.into_iter().collect();
     let lost = count_lost(database, before, &listed).await?;
-    metrics.set(listed.len(), ages.update(&listed), lost);
+    let is_known = |transaction| database.branches().is_known(transaction);
+    let reappeared = find_reappeared(listed.iter().copied(), is_known, source.list_own()).await?;
+    for transaction in &reappeared {
+        let participant = &database.names().participant;
+        tracing::error!(%participant, %transaction, "an ended promise has reappeared at the server, after a failover to a stale \
+            replica; restart the service, which compares its journal with the server");
+    }
+    metrics.set(listed.len(), ages.update(&listed), lost, reappeared.len());
     Ok(())
 }
 

@@ -96,6 +96,16 @@ pub(crate) fn insert_placeholder(names: &Names) -> String {
     format!("insert ignore into {TABLE} values ('{participant}', '{incarnation}', '{incarnation}', null, 1)")
 }
 
+/// Changes another mark that belongs to no transaction, so that the commit has to flush the log. Connections use different
+/// rows, because with a binary log a row stays locked during the flush, which would rule out group commit.
+pub(crate) fn touch(names: &Names) -> String {
+    let (participant, incarnation) = (names.owner(), names.incarnation);
+    format!(
+        "insert into {TABLE} values ('{participant}', concat('{incarnation}/', connection_id() % 64), '{incarnation}', null, 1) \
+         on duplicate key update commits = commits % 2 + 1"
+    )
+}
+
 fn row_filter(names: &Names, transaction: TransactionId) -> String {
     format!(
         "participant = '{}' and transaction = '{transaction}'",
@@ -109,6 +119,11 @@ pub(crate) fn reservations(names: &Names) -> String {
         "select transaction from {TABLE} where participant = '{}' and commits = 0",
         names.owner()
     )
+}
+
+/// Like [`reservations`], for this run only.
+pub(crate) fn own_reservations(names: &Names) -> String {
+    format!("{} and started_by = '{}'", reservations(names), names.incarnation)
 }
 
 /// Reads a batch of marks of earlier runs. Leaves out the marks of transactions that were unfinished when this run started, because their

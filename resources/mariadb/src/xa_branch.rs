@@ -173,6 +173,8 @@ impl XaBranches {
             self.end_on_other_connection(transaction, "rollback", &branch)
                 .await?;
         }
+        // The server does not flush an `XA ROLLBACK`, so a crash would bring the branch back, with its locks.
+        self.database.flush().await?;
         self.database.branches().remove(transaction);
         Ok(())
     }

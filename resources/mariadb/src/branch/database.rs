@@ -373,6 +373,13 @@ impl Database {
         Ok(self.change(table::COUNT_COMMIT, key).await? > 0)
     }
 
+    /// Returns once all earlier commits and rollbacks are durable. Only with a data folder.
+    pub(crate) async fn flush(&self) -> Result<(), ResourceError> {
+        self.change(&table::touch(&self.names), Params::Empty)
+            .await
+            .map(drop)
+    }
+
     /// Deletes the marks of these transactions, because no repeated commit can need them. The first call also deletes the marks of
     /// earlier runs.
     pub(crate) async fn forget(&self, transactions: &[TransactionId]) -> Result<(), ResourceError> {

@@ -65,9 +65,8 @@ impl Session {
         let rows = match start {
             Start::Early => Vec::new(),
             Start::EarlyWith(query, values) => {
-                let mut connection = session.connection()?;
-                let reading = async { connection.usable()?.exec(query, values.clone()).await };
-                reading.await.map_err(Failure::of_guard)?
+                let rows = session.connection()?.run_prepared(query, values.clone()).await;
+                convert(rows)?
             }
             Start::Statements(statements) => session.rows(statements).await?,
         };
@@ -133,12 +132,7 @@ impl Session {
         &self,
         statements: &str,
     ) -> Result<Vec<R>, Failure> {
-        let rows = self.connection()?.run(statements).await;
-        Ok(rows
-            .map_err(Failure::of_guard)?
-            .into_iter()
-            .map(R::from_row)
-            .collect())
+        convert(self.connection()?.run(statements).await)
     }
 
     /// A setting for `set statement` that makes the statement lock the latest version of each row. Otherwise, with snapshot isolation,
@@ -179,6 +173,14 @@ impl Session {
         let connection = Arc::clone(&self.lease.connection).try_lock_owned();
         connection.map_err(|_| Failure::Leaked)
     }
+}
+
+fn convert<R: FromRow>(rows: Result<Vec<Row>, mysql_async::Error>) -> Result<Vec<R>, Failure> {
+    Ok(rows
+        .map_err(Failure::of_guard)?
+        .into_iter()
+        .map(R::from_row)
+        .collect())
 }
 
 /// Whether the server knows `innodb_snapshot_isolation`, which is enabled by default since 11.6.2.

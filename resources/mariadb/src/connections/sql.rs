@@ -15,9 +15,9 @@ use super::checked::CheckedConnection;
 /// `CREATE TABLE` and `TRUNCATE` also end the transaction.
 ///
 /// If the future of a statement is dropped before its reply, as by `timeout` or `select!`, the operation has to return: the driver would
-/// give that reply to the next statement. The library then closes the connection, and never votes Yes. If further statements use the
-/// same borrow of the [`Conn`], it notices only after its own commit, so the operation's work may take effect. It does
-/// not notice at all if the last of them ends the transaction.
+/// give that reply to the next statement. The library then closes the connection, and the vote is No. There are two exceptions, if further
+/// statements use the same borrow of the [`Conn`]. The library notices the lag only after its own commit, so the operation's work may take
+/// effect. And it does not notice the lag at all if the last of these statements ends the transaction.
 pub struct Sql {
     pub(crate) connection: OwnedMutexGuard<CheckedConnection>,
     pub(crate) transaction: TransactionId,

@@ -19,7 +19,8 @@
 //!
 //! - **A crash** loses no position that the cluster has seen, because each was committed first.
 //! - **An older copy** has a lower position than the cluster knows, and is refused. A copy with the latest position may still lack an
-//!   earlier promise whose commit was in progress. The Commit of that promise finds no reservation, which raises an alarm.
+//!   earlier promise whose commit was in progress. The Commit of that promise finds no reservation, which raises an alarm. Once the
+//!   transaction is closed, a process that did not make the promise acknowledges the Commit without an effect.
 //! - **A dump that is loaded into the running server** makes positions repeat. The processes detect this and exit.
 //! - **A suspended process** finds, when it continues, that its generation has ended, or that the transaction has a row or is closed.
 

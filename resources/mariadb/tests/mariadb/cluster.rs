@@ -175,6 +175,6 @@ async fn two_services_sell_out_without_overselling() {
     let left =
         "select (select count(*) from orders) = 20 and (select free from stock where item = 'lamp') = 0
                 and (select count(*) from sold) = 20
-                and not exists (select 1 from unanimo_branches where transaction <> started_by)";
+                and not exists (select 1 from unanimo_branches where length(transaction) = 36)";
     world.wait_until(left).await;
 }

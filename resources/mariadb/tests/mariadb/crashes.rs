@@ -2,10 +2,11 @@
 
 use std::time::Instant;
 
+use local_processes::MariaDbServer;
 use unanimo_mariadb::mysql_async::prelude::Queryable as _;
-use unanimo_participant::{ResourceError, ResourceManager as _};
+use unanimo_participant::{ResourceError, ResourceManager as _, Settlement};
 
-use crate::support::{Script, TIMEOUT, World, commit, start_server, take_lamp, transaction, yes};
+use crate::support::{Script, TIMEOUT, World, abort, commit, start_server, take_lamp, transaction, yes};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_killed_server_keeps_its_promises() {
@@ -81,4 +82,53 @@ async fn rows_that_are_only_locked_are_free_after_a_crash() {
     server.kill().unwrap();
     server.start_again().unwrap();
     assert_eq!((is_free("lamp").await, is_free("sofa").await), (true, false));
+}
+
+fn start_unflushed(name: &str) -> MariaDbServer {
+    MariaDbServer::start_without_background_flush(env!("CARGO_TARGET_TMPDIR").as_ref(), name).unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_abort_survives_a_crash_of_the_server() {
+    let mut server = start_unflushed("aborted");
+    let world = World::at(&server.url(""), "aborted").await;
+    for is_detached in [false, true] {
+        let mut xa = world.xa().await;
+        // The first abort of a run inserts the row that later ones change.
+        let earlier = yes(&xa, 2, take_lamp()).await;
+        abort(&xa, 2, Some(earlier)).await;
+        let redo = yes(&xa, 1, take_lamp()).await;
+        if is_detached {
+            xa = world.xa().await;
+        }
+        abort(&xa, 1, Some(redo)).await;
+        server.kill().unwrap();
+        server.start_again().unwrap();
+        assert_eq!(world.xa().await.prepared().await.unwrap(), [], "{is_detached}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_repeated_cancel_makes_the_first_one_durable() {
+    let mut server = start_unflushed("cancelled");
+    let world = World::at(&server.url(""), "cancelled").await;
+    for is_by_hand in [false, true] {
+        let reserving = world.reserving().await;
+        let redo = yes(&reserving, 1, take_lamp()).await;
+        // Simulates a cancel whose commit is visible, but not durable.
+        let set = "set global innodb_flush_log_at_trx_commit =";
+        world
+            .run(&format!("{set} 0; delete from unanimo_branches; {set} 1"))
+            .await;
+        match is_by_hand {
+            true => reserving.settle(transaction(1), Settlement::Abort).await.unwrap(),
+            false => abort(&reserving, 1, Some(redo)).await,
+        }
+        server.start_again().unwrap();
+        assert_eq!(
+            world.reserving().await.prepared().await.unwrap(),
+            [],
+            "{is_by_hand}"
+        );
+    }
 }

@@ -266,7 +266,8 @@ async fn an_interrupted_commit_confirms_once() {
 }
 
 /// A trigger that makes a reservation and its first commit sleep, because both insert into this table.
-const SLOW_INSERTS: &str = "create trigger slow before insert on unanimo_branches for each row do sleep(600)";
+/// Delays the rows of transactions, but not the placeholder marks, whose `transaction` is shorter.
+const SLOW_INSERTS: &str = "create trigger slow before insert on unanimo_branches for each row do sleep(if(length(new.transaction) = 36, 600, 0))";
 
 /// Interrupts the statement that sleeps.
 async fn interrupt(world: &World, kill: &str) {

@@ -5,7 +5,9 @@ use std::time::{Duration, Instant};
 use metrics_util::debugging::DebuggingRecorder;
 use unanimo_participant::{Preparation, ResourceManager as _};
 
-use crate::support::{Script, World, commit, open_xa, take_lamp, transaction, wait_for, wait_for_all, yes};
+use crate::support::{
+    Script, World, abort, commit, open_xa, start_server, take_lamp, transaction, wait_for, wait_for_all, yes,
+};
 
 #[tokio::test]
 async fn promise_age_and_lost_promises_are_exported() {
@@ -45,6 +47,58 @@ async fn promise_age_and_lost_promises_are_exported() {
             ("unanimo_mariadb_lost_promises", 0.0),
         ],
     )
+    .await;
+}
+
+#[tokio::test]
+async fn a_reservation_whose_cancel_is_lost_is_reported() {
+    let recorder = DebuggingRecorder::new();
+    let metrics = recorder.snapshotter();
+    let _installed = metrics::set_default_local_recorder(&recorder);
+    let world = World::new("reappeared").await;
+    let mut options = world.options();
+    options.sweep_pause = Duration::from_millis(10);
+    let manager = world.reserving_with(options).await;
+    let redo = yes(&manager, 1, take_lamp()).await;
+    let gauges = |reappeared| {
+        [
+            ("unanimo_mariadb_promises", 1.0),
+            ("unanimo_mariadb_reappeared_transactions", reappeared),
+        ]
+    };
+    wait_for_all(&metrics, gauges(0.0)).await;
+    world
+        .run("create table replica as select * from unanimo_branches")
+        .await;
+    abort(&manager, 1, Some(redo)).await;
+    world
+        .run("insert into unanimo_branches select * from replica")
+        .await;
+    wait_for_all(&metrics, gauges(1.0)).await;
+}
+
+#[tokio::test]
+async fn an_xa_branch_whose_rollback_is_lost_is_reported() {
+    let recorder = DebuggingRecorder::new();
+    let metrics = recorder.snapshotter();
+    let _installed = metrics::set_default_local_recorder(&recorder);
+    let server = start_server(&[]);
+    let world = World::at(&server.url(""), "reappeared").await;
+    let mut options = world.options();
+    options.sweep_pause = Duration::from_millis(10);
+    let manager = world.xa_with(options).await;
+    let redo = yes(&manager, 1, take_lamp()).await;
+    let listed: Vec<(i64, i64, i64, String)> = world.rows("xa recover format = 'SQL'").await;
+    let id = &listed[0].3;
+    abort(&manager, 1, Some(redo)).await;
+    world
+        .run(&format!(
+            "xa start {id}; insert into sold values ('lamp'); xa end {id}; xa prepare {id}"
+        ))
+        .await;
+    wait_for(&metrics, "unanimo_mariadb_reappeared_transactions", |count| {
+        count == 1.0
+    })
     .await;
 }
 
