@@ -9,7 +9,7 @@ use tokio::time::sleep;
 use unanimo_messages::Delivery;
 use unanimo_messages::broker::{DeliverySender, Failure, Start, redelivery_time};
 
-use crate::entry::{Entry, EntryId, array, entries};
+use crate::entry::{Entry, EntryId};
 use crate::scripts::TakeReply;
 use crate::session::{BLOCK, Connection, failure};
 use crate::source::{RedisReceipt, Source};
@@ -79,7 +79,7 @@ impl Reader {
             );
         }
 
-        let mut received = self.deliver_pending(&connection, EntryId::default()).await?;
+        let mut received = EntryId::default();
         let deadline =
             u64::try_from(redelivery_time(source.options.redeliver_after).as_millis()).unwrap_or(u64::MAX);
         loop {
@@ -97,7 +97,6 @@ impl Reader {
                     received = entries.iter().map(|entry| entry.id).fold(received, Ord::max);
                     self.deliver(entries).await?;
                 }
-                TakeReply::Unreceived => received = self.deliver_pending(&connection, received).await?,
                 TakeReply::OtherReader => {
                     if !self.is_standby {
                         let name = &source.name;
@@ -121,26 +120,6 @@ impl Reader {
                     connection.run(&command).await.map_err(fail)?;
                 }
             }
-        }
-    }
-
-    /// Delivers the unacknowledged messages above `last` that an earlier connection has taken, and returns the highest id. Reads them one by
-    /// one, because an oversized reply may be what ended that connection.
-    async fn deliver_pending(&self, connection: &Connection, mut last: EntryId) -> Result<EntryId, Failure> {
-        let (topic, consumer) = (&self.source.topic, self.source.consumer());
-        loop {
-            self.source.room().await;
-            let mut command = redis::cmd("XREADGROUP");
-            command.arg("GROUP").arg(consumer.group).arg(consumer.name);
-            command.arg("COUNT").arg(1);
-            command.arg("STREAMS").arg(topic).arg(last.to_string());
-            let reply = connection.run(&command).await;
-            let own = first_stream(reply.map_err(|error| failure(&error, topic))?);
-            match own.first() {
-                Some(entry) => last = entry.id,
-                None => return Ok(last),
-            }
-            self.deliver(own).await?;
         }
     }
 
@@ -190,13 +169,6 @@ async fn find_group(connection: &Connection, source: &Source, has_subscribed: bo
         Err(error) if error.code() != Some("BUSYGROUP") => Err(fail(error)),
         _ => Ok(()),
     }
-}
-
-/// The entries of the single stream in a reply.
-fn first_stream(answer: Value) -> Vec<Entry> {
-    let stream = array(answer).into_iter().next();
-    let list = stream.and_then(|stream| array(stream).into_iter().nth(1));
-    list.map(entries).unwrap_or_default()
 }
 
 fn report_removed(topic: &str, id: &str) {

@@ -10,8 +10,8 @@ use crate::session::Connection;
 /// key out of order. Overdue messages, such as those of a crashed process, come first. Their deadlines may not expire in stream order, so
 /// the script takes no message until all deadlines of the other process have passed.
 ///
-/// It also takes none while this process owns a message above the highest id that it has received. A call on an abandoned connection may
-/// reach the server after the process has reconnected, and its reply is lost.
+/// This process may own a message above the highest id that it has received, because the reply to a call on an earlier connection was
+/// lost. The script then considers only that message, and the earlier ones that another process has taken over, which come first.
 ///
 /// The script reads messages one by one, because it has to limit the size of its reply, and learns a message's size only by reading it. If
 /// a reply were too large for the connection, the reader would request the same messages repeatedly. The script avoids `XAUTOCLAIM`, which
@@ -31,21 +31,27 @@ local function take(entries)
 end
 local pending = redis.call('XPENDING', stream, group)
 if pending[1] > 0 then
-    if pending[3] ~= received and #redis.call('XPENDING', stream, group, '(' .. received, '+', 1, me) > 0 then
-        return {'missed'}
-    end
+    local missed = pending[3] ~= received and redis.call('XPENDING', stream, group, '(' .. received, '+', 1, me)[1]
+    local last = missed and '(' .. missed[1] or '+'
     local has_other = false
     for _, owner in ipairs(pending[4]) do
         has_other = has_other or owner[1] ~= me
     end
+    local has_earlier_other = false
     if has_other then
-        for _, entry in ipairs(redis.call('XPENDING', stream, group, '-', '+', pending[1])) do
-            if entry[2] ~= me and entry[3] < tonumber(deadline) then
-                return {'other'}
+        for _, entry in ipairs(redis.call('XPENDING', stream, group, '-', last, pending[1])) do
+            if entry[2] ~= me then
+                if entry[3] < tonumber(deadline) then
+                    return {'other'}
+                end
+                has_earlier_other = true
             end
         end
     end
-    for _, overdue in ipairs(redis.call('XPENDING', stream, group, 'IDLE', deadline, '-', '+', math.min(count, pending[1]))) do
+    if missed and not has_earlier_other then
+        return {'entries', redis.call('XREADGROUP', 'GROUP', group, me, 'COUNT', 1, 'STREAMS', stream, received)[1][2], {}}
+    end
+    for _, overdue in ipairs(redis.call('XPENDING', stream, group, 'IDLE', deadline, '-', last, math.min(count, pending[1]))) do
         local id = overdue[1]
         local claimed = redis.call('XCLAIM', stream, group, me, 0, id)
         if claimed[1] then
@@ -135,8 +141,6 @@ return 0
 pub(crate) enum TakeReply {
     /// Messages, and the ids of those that were deleted from the stream before they were consumed.
     Entries(Vec<Entry>, Vec<String>),
-    /// This process owns messages that it has not received.
-    Unreceived,
     /// Another process has unacknowledged messages.
     OtherReader,
     /// No message after this id.
@@ -183,7 +187,6 @@ impl Consumer<'_> {
                 TakeReply::Entries(entries(list), removed.collect())
             }
             ("nothing", Some(last), _) => TakeReply::Nothing(text(last).unwrap_or_default()),
-            ("missed", ..) => TakeReply::Unreceived,
             _ => TakeReply::OtherReader,
         })
     }

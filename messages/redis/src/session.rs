@@ -1,7 +1,6 @@
 //! A connection to the server, from its handshake to its loss.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use redis::aio::MultiplexedConnection;
@@ -10,6 +9,7 @@ use redis::{
     RedisConnectionInfo, RedisError, Value,
 };
 use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
 use unanimo_messages::broker::{Failure, Session, Transport, connect, is_local, password, tls};
 
 use crate::RedisOptions;
@@ -25,12 +25,13 @@ pub(crate) struct Connection {
     /// The server's address.
     pub(crate) server: Arc<str>,
     commands: MultiplexedConnection,
-    is_lost: Arc<AtomicBool>,
+    /// Cancelled once the connection must not be used again.
+    retired: CancellationToken,
 }
 
 impl Session for Connection {
     fn is_open(&self) -> bool {
-        !self.is_lost.load(Ordering::Relaxed)
+        !self.retired.is_cancelled()
     }
 }
 
@@ -86,43 +87,33 @@ impl Connection {
         settings: AsyncConnectionConfig,
     ) -> Result<Self, RedisError> {
         let (commands, running) = MultiplexedConnection::new_with_config(handshake, socket, settings).await?;
-        let is_lost = Arc::new(AtomicBool::new(false));
-        let ended = Arc::clone(&is_lost);
+        let retired = CancellationToken::new();
+        let ended = retired.clone().drop_guard();
         // The task ends when the last clone of the connection is dropped, or when the connection is lost.
         tokio::spawn(async move {
             running.await;
-            ended.store(true, Ordering::Relaxed);
+            drop(ended);
         });
         Ok(Self {
             server: Arc::clone(server),
             commands,
-            is_lost,
+            retired,
         })
     }
 
     pub(crate) async fn run(&self, command: &Cmd) -> Result<Value, RedisError> {
-        let mut guard = RetireOnDrop(Some(self));
+        // A cancelled command retires the connection, too: a caller with a shorter timeout than the connection's would otherwise retry on
+        // a dead connection forever.
+        let retire = self.retired.clone().drop_guard();
         let done = command.query_async(&mut self.commands.clone()).await;
         // After a failover the former primary keeps its connections open, and only a new connection can reach the new primary.
         let is_lost = |error: &RedisError| {
             error.is_timeout() || error.is_unrecoverable_error() || error.code() == Some("READONLY")
         };
         if !done.as_ref().is_err_and(is_lost) {
-            guard.0 = None;
+            retire.disarm();
         }
         done
-    }
-}
-
-/// Drop guard: marks a connection as lost. It also covers a cancelled command, because a caller with a shorter timeout than the
-/// connection's would otherwise retry on a dead connection forever.
-struct RetireOnDrop<'a>(Option<&'a Connection>);
-
-impl Drop for RetireOnDrop<'_> {
-    fn drop(&mut self) {
-        if let Some(connection) = self.0 {
-            connection.is_lost.store(true, Ordering::Relaxed);
-        }
     }
 }
 

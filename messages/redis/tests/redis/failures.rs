@@ -232,27 +232,46 @@ async fn trimmed_unread_messages_are_logged_as_lost_once() {
     }
 }
 
-#[tokio::test]
-async fn a_late_read_of_an_abandoned_connection_keeps_the_order() {
-    let (url, topic) = (SERVER.url(), "abandoned");
+/// What happens to the second of four messages while the subscriber handles the first.
+#[derive(Clone, Copy, PartialEq)]
+enum SecondMessage {
+    LostInReply,
+    LostAndDeleted,
+    TakenOver,
+}
+
+/// The order in which four messages arrive, if the reply with the subscriber's next two is lost.
+async fn order_after_lost_reply(topic: &str, second: SecondMessage) -> Vec<usize> {
+    let url = SERVER.url();
     let publisher = RedisPublisher::new(options(&url));
     for n in 1..=4 {
         publish(&publisher, &message(topic, "a", n)).await;
     }
-    let one_by_one = RedisOptions {
-        prefetch: 1,
-        ..options(&url)
+    let mut one_by_one = match second {
+        SecondMessage::TakenOver => redelivering(&url),
+        SecondMessage::LostInReply | SecondMessage::LostAndDeleted => options(&url),
     };
+    one_by_one.prefetch = 1;
     let mut subscriber = RedisSubscriber::new(one_by_one, topic, "billing");
     let mut delivery = receive(&mut subscriber).await;
-    let pending = run(&url, "XPENDING abandoned billing - + 1").await.unwrap();
-    let pending: Vec<(String, String, u64, u64)> = from_redis_value(pending).unwrap();
-    // Assigns two messages to the subscriber, which does not get the reply.
-    let late_read = format!(
-        "XREADGROUP GROUP billing {} COUNT 2 STREAMS abandoned >",
-        pending[0].1
-    );
-    run(&url, &late_read).await.unwrap();
+    let run = async |command: String| run(&url, &command).await.unwrap();
+    let pending = async || -> Vec<(String, String, u64, u64)> {
+        from_redis_value(run(format!("XPENDING {topic} billing - + 2")).await).unwrap()
+    };
+    let own = pending().await.remove(0).1;
+    if second == SecondMessage::TakenOver {
+        run(format!(
+            "XREADGROUP GROUP billing other COUNT 1 STREAMS {topic} >"
+        ))
+        .await;
+    }
+    run(format!(
+        "XREADGROUP GROUP billing {own} COUNT 2 STREAMS {topic} >"
+    ))
+    .await;
+    if second == SecondMessage::LostAndDeleted {
+        run(format!("XDEL {topic} {}", pending().await[1].0)).await;
+    }
     let mut received = vec![number(&delivery)];
     while number(&delivery) < 4 {
         subscriber.acknowledge(vec![delivery.receipt]).await.unwrap();
@@ -261,7 +280,31 @@ async fn a_late_read_of_an_abandoned_connection_keeps_the_order() {
     }
     // A publish that times out is retried, and may be stored twice.
     received.dedup();
-    assert_eq!(received, [1, 2, 3, 4]);
+    received
+}
+
+#[tokio::test]
+async fn a_late_read_of_an_abandoned_connection_keeps_the_order() {
+    assert_eq!(
+        order_after_lost_reply("abandoned", SecondMessage::LostInReply).await,
+        [1, 2, 3, 4]
+    );
+}
+
+#[tokio::test]
+async fn a_partial_takeover_keeps_the_order() {
+    assert_eq!(
+        order_after_lost_reply("partial", SecondMessage::TakenOver).await,
+        [1, 2, 3, 4]
+    );
+}
+
+#[tokio::test]
+async fn a_deleted_message_of_a_lost_reply_is_logged_as_lost() {
+    log::start();
+    let received = order_after_lost_reply("unreceived", SecondMessage::LostAndDeleted).await;
+    assert!(received.ends_with(&[3, 4]), "{received:?}");
+    assert_eq!(log::lines(&["message lost", "unreceived"]), 1);
 }
 
 #[tokio::test]
