@@ -64,7 +64,7 @@ async fn retry<D: Database>(work: &Work<D>, mut claim: Claim) -> Result<(), BoxE
     while let Some((number, Ok(message))) = work.queue.first(&claim).await? {
         match attempt(work, &mut claim, &message).await? {
             Attempt::Done => {
-                if !work.queue.finish(&mut claim, number).await? {
+                if !work.queue.finish(&mut claim, number, &message).await? {
                     break;
                 }
             }

@@ -10,7 +10,7 @@ use super::letter::{
     MessageColumns, MessageResult, dead_letter_ordering_key, excerpt, mark, read, to_micros,
 };
 use super::tables::{self, NEVER};
-use crate::database::{Connection, Database};
+use crate::database::{Connection, Database, Row};
 use crate::inbox::Inbox;
 use crate::message::Message;
 use crate::pool::{Pool, begin_read_committed, with_default_timeout};
@@ -290,7 +290,12 @@ impl<D: Database> Queue<D> {
 
     /// Removes the first message of a claimed key after its effects are committed. Returns whether this process continues with the next
     /// one.
-    pub(crate) async fn finish(&self, claim: &mut Claim, number: i64) -> Result<bool, BoxError> {
+    pub(crate) async fn finish(
+        &self,
+        claim: &mut Claim,
+        number: i64,
+        message: &Message,
+    ) -> Result<bool, BoxError> {
         with_default_timeout(async {
             let mut lease = self.pool.take().await?;
             let next = micros_after(LEASE);
@@ -305,8 +310,22 @@ impl<D: Database> Queue<D> {
                 }
             };
             let key = (self.consumer.as_str(), claim.ordering_key.as_str());
-            begin_read_committed(&mut lease.connection).await?;
-            let left = remove(&mut lease.connection, key, number, due).await?;
+            let sql = &mut lease.connection;
+            begin_read_committed(sql).await?;
+            // A promoted standby that lacks the message may have given its number to another one.
+            let stored = sql
+                .query(tables::READ_ID.text(sql.dialect()), &[Value::Integer(number)])
+                .await?;
+            let is_same = |row: &Row| {
+                row.text(0).as_ref() == Some(&message.id) && row.text(1).as_ref() == Some(&message.source)
+            };
+            if !stored.first().is_some_and(is_same) {
+                self.extend_claim(sql, claim, Duration::ZERO).await?;
+                sql.commit().await?;
+                lease.give_back();
+                return Ok(false);
+            }
+            let left = remove(sql, key, number, due).await?;
             lease.give_back();
             claim.due = next;
             claim.attempts = 0;

@@ -190,6 +190,10 @@ pub(super) static READ_FIRST: Statement = select_first!(
     "number, id, source, topic, message_key, kind, made_at, trace_parent, transaction, payload, unreadable"
 );
 
+/// The id and the source of the message with a number.
+pub(super) static READ_ID: Statement =
+    Statement::new("select id, source from unanimo_dead_letters where number = $1");
+
 pub(super) static REMOVE: Statement =
     Statement::new("delete from unanimo_dead_letters where consumer = $1 and lane = $2 and number = $3");
 

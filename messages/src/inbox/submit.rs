@@ -17,12 +17,15 @@ use crate::sql::BoxError;
 /// The reason with which a branch votes No if [`Inbox::once`] has returned false.
 pub const HANDLED: &str = "the message was handled before";
 
+const MARK_MISSING: &str = "a branch has found the message's mark, but the database lacks it: the server has lost it in a crash, or the \
+                            branch marks the message in another database than the one passed to Inbox::submit";
+
 impl Inbox {
     /// Handles a message by a distributed transaction: every branch commits, or none does.
     ///
-    /// One of the branches, usually the consumer's own service, marks the message with [`once`](Self::once), and votes No with the reason
-    /// [`HANDLED`] if it is not new. The operation of this branch carries the [`Mark`]. So the mark, the effects in all services and the
-    /// messages in their outboxes commit together.
+    /// One of the branches, usually the consumer's own service, marks the message in `database` with [`once`](Self::once), and votes No with
+    /// the reason [`HANDLED`] if it is not new. The operation of this branch carries the [`Mark`]. So the mark, the effects in all services
+    /// and the messages in their outboxes commit together.
     ///
     /// Processes that handle the message at the same time share one transaction, by an idempotency key. If that transaction was aborted
     /// at an earlier attempt, the branches run again. If an earlier delivery has committed, the result is `Commit`, too: this call looks
@@ -31,8 +34,8 @@ impl Inbox {
     ///
     /// # Errors
     ///
-    /// As [`Client::submit_with_key`], or the database cannot be reached. The outcome may be unknown: the handler should return the error,
-    /// and the next attempt learns the outcome.
+    /// As [`Client::submit_with_key`], or `database` cannot be reached, or lacks a mark that the branch has found. The outcome may be
+    /// unknown: the handler should return the error, and the next attempt learns the outcome.
     pub async fn submit(
         &self,
         client: &Client,
@@ -44,13 +47,13 @@ impl Inbox {
         let (began, started) = (SystemTime::now(), Instant::now());
         let key = self.idempotency_key(message)?;
         let new_abort = match client.submit_with_key(&key, branches.clone(), timeout).await {
-            Ok((transaction, Decision::Abort(reason))) if !is_duplicate(&reason) => {
+            Ok((transaction, Decision::Abort(reason))) => {
                 // A transaction from before this call belongs to an earlier attempt with the same idempotency key. The cause of its abort
                 // may have been temporary, so the branches run again.
                 let created_at = UNIX_EPOCH + Duration::from_millis(transaction.timestamp().unix_ms() + 1);
-                (created_at > began).then_some(reason)
+                (created_at > began && !is_duplicate(&reason)).then_some(reason)
             }
-            Ok(_) => return Ok(Decision::Commit),
+            Ok((_, Decision::Commit)) => return Ok(Decision::Commit),
             // The operations differ from those of an earlier attempt with this key: the service was upgraded, or the mark has another
             // offset.
             Err(SubmitError::Refused {
@@ -70,7 +73,13 @@ impl Inbox {
         let left = timeout.saturating_sub(started.elapsed());
         let submitted = client.submit(client.new_transaction(), branches, left).await;
         Ok(match submitted? {
-            Decision::Abort(reason) if is_duplicate(&reason) => Decision::Commit,
+            // The branch has seen a mark that may not have been durable.
+            Decision::Abort(reason) if is_duplicate(&reason) => {
+                match self.has(database.connect().await?, message).await? {
+                    true => Decision::Commit,
+                    false => return Err(MARK_MISSING.into()),
+                }
+            }
             decision => decision,
         })
     }

@@ -36,7 +36,8 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 /// Interval between a standby relay's attempts to take over.
 const STANDBY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Interval of checks for rare changes: keys that an operator has released, a truncated outbox, and gaps of rolled back transactions.
+/// Interval of checks for rare changes: a switchover, keys that an operator has released, a truncated outbox, and gaps of rolled back
+/// transactions.
 const CHANGE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Maximum bytes of payloads in one read. A larger message is returned alone.
@@ -87,8 +88,8 @@ const PRIVILEGE_PROBES: [(&str, &str); 4] = [
     ),
 ];
 
-/// Reads whether an operator has released a key, and the position of the next message.
-const CHECK_CHANGES: &str = "select exists (select 1 from unanimo_outbox_refused where is_released), \
+/// Reads whether the server is read-only, whether an operator has released a key, and the position of the next message.
+const CHECK_CHANGES: &str = "select concat(@@read_only) not in ('0', 'OFF'), exists (select 1 from unanimo_outbox_refused where is_released), \
      (select auto_increment from information_schema.tables where table_schema = database() and table_name = 'unanimo_outbox')";
 const DELETE_RELEASED: &str = "delete from unanimo_outbox_refused where is_released";
 const COUNT_STOPPED: &str = "select count(*) from unanimo_outbox_refused";
@@ -182,7 +183,12 @@ impl Store for MariaDbStore {
         let mut must_read_gaps = self.next_check <= Instant::now();
         if must_read_gaps {
             self.next_check = Instant::now() + CHANGE_CHECK_INTERVAL;
-            let (is_released, next): (bool, Option<i64>) = self.outbox.value(CHECK_CHANGES).await?;
+            let (is_read_only, is_released, next): (bool, bool, Option<i64>) =
+                self.outbox.value(CHECK_CHANGES).await?;
+            // After a switchover only a new connection reaches the primary, whose outbox has the new messages.
+            if is_read_only {
+                return Err("the server has become read-only, as after a switchover".into());
+            }
             // Fails the session, because the positions of the messages in memory are invalid, too.
             if next.is_some_and(|next| next <= self.gaps.after()) {
                 return Err(

@@ -107,7 +107,7 @@ const DELETE_RELEASED: &str = "delete from unanimo_outbox_refused where is_relea
 /// Builds a query for at most `$2` of `rows`, without the topics in `$1`. The payloads before the last row total at most `$3` bytes.
 ///
 /// Returns a row even if there is no message, because each row also contains the snapshot, whether an operator has released a stopped
-/// key, the number of messages before the limit of bytes is applied, and the table's OID.
+/// key, the number of messages before the limit of bytes is applied, the table's OID, and whether the server is read-only.
 ///
 /// `offset 0` forces one index look-up per row. An anti join planned for an empty table would compare each row with all stopped keys.
 fn read(rows: &str, order: &str) -> String {
@@ -120,7 +120,7 @@ fn read(rows: &str, order: &str) -> String {
          over (order by position rows between unbounded preceding and 1 preceding), 0) as bytes_before from found) \
          select pg_current_snapshot()::text, exists (select from unanimo_outbox_refused where is_released), total, \
          position, id::text, aggregatetype, aggregateid, type, payload, time, trace_parent, transaction::text, \
-         'unanimo_outbox'::regclass::oid \
+         'unanimo_outbox'::regclass::oid, current_setting('transaction_read_only')::boolean \
          from (values (true)) always left join measured on bytes_before <= $3 order by position"
     )
 }
@@ -268,6 +268,10 @@ impl Store for PostgresStore {
         // A new table has another lock, and its rows may have transaction ids that precede `read_until`.
         if first.try_get::<_, u32>(12)? != self.table {
             return Err("the table unanimo_outbox was recreated".into());
+        }
+        // After a switchover only a new connection reaches the primary, whose outbox has the new messages.
+        if first.try_get(13)? {
+            return Err("the server has become read-only, as after a switchover".into());
         }
         let (snapshot, is_released): (String, bool) = (first.try_get(0)?, first.try_get(1)?);
         // Null if the row has no message.

@@ -29,9 +29,9 @@ pub struct Sagas<D: Database> {
 /// A saga as operators see it.
 #[derive(Clone, Debug)]
 pub struct Instance {
-    /// The saga's id.
+    /// Unique among the sagas of one name.
     pub id: String,
-    /// The saga's status.
+    /// Whether the saga runs, compensates, has ended, or needs an operator.
     pub status: Status,
     /// The step that runs, waits, or is compensated. Empty after the end.
     pub step: String,
@@ -140,7 +140,7 @@ impl<D: Database> Sagas<D> {
     ///
     /// # Errors
     ///
-    /// [`SagaError`]
+    /// [`SagaError::Unknown`], or a failure of the database.
     pub async fn retry(&self, id: &str) -> Result<(), SagaError> {
         self.send(id, Command::Run, None).await
     }
@@ -150,16 +150,17 @@ impl<D: Database> Sagas<D> {
     ///
     /// # Errors
     ///
-    /// [`SagaError`]
+    /// As [`compensate`](Self::compensate), or [`SagaError::Moved`] if the saga has left the step in `seen`.
     pub async fn skip(&self, seen: &Instance) -> Result<(), SagaError> {
         self.send(&seen.id, Command::Skip, Some(seen)).await
     }
 
-    /// Gives up the current step, and compensates all steps that have effects.
+    /// Abandons the current step of a running saga, and compensates all steps that may have effects. Does not abandon a compensation: see
+    /// [`skip`](Self::skip).
     ///
     /// # Errors
     ///
-    /// [`SagaError`]
+    /// [`SagaError::Unknown`], [`SagaError::Ended`], or a failure of the database.
     pub async fn compensate(&self, id: &str) -> Result<(), SagaError> {
         self.send(id, Command::Compensate, None).await
     }
@@ -206,7 +207,7 @@ pub(super) async fn send_command(
         let mut revision = record.revision;
         if command != Command::Run {
             // The failed command is retried before the new one. The new revision makes it outdated, so the saga ignores it.
-            revision = record.next_command_revision();
+            revision = record.next_operator_revision();
             let values = [
                 Value::Integer(revision),
                 Value::Text(saga),

@@ -10,7 +10,7 @@ use super::step::CallKeys;
 use crate::dead_letters::to_micros;
 use crate::inbox::hash;
 
-/// A command raises the revision to the next multiple of this number, and a service's message raises it by one. So a revision shows
+/// A command raises the revision to a higher multiple of this number, and a service's message raises it by one. So a revision shows
 /// whether only messages have changed the saga since an operator's command was sent.
 const COMMAND_STRIDE: i64 = 1 << 24;
 
@@ -87,9 +87,15 @@ impl Record {
         !self.is_over() && (revision == self.revision || survives_messages)
     }
 
-    /// The revision that makes all earlier commands outdated.
+    /// The revision for the worker's next change, which makes all earlier commands outdated: an even number of strides.
     pub(super) fn next_command_revision(&self) -> i64 {
-        self.command_revision() + COMMAND_STRIDE
+        ((self.revision / COMMAND_STRIDE + 2) & !1) * COMMAND_STRIDE
+    }
+
+    /// The same for an operator's command: an odd number of strides. A failover may lose the change but not the command, which must then
+    /// not match a later step.
+    pub(super) fn next_operator_revision(&self) -> i64 {
+        ((self.revision / COMMAND_STRIDE + 1) | 1) * COMMAND_STRIDE
     }
 
     /// The revision that the last command set, without the increments from later messages.
@@ -143,4 +149,33 @@ impl Record {
 /// The time in microseconds since 1970.
 pub(super) fn now() -> i64 {
     to_micros(SystemTime::now())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_skip_whose_change_is_lost_matches_no_later_step() {
+        for strides in 0..4 {
+            let mut record = Record {
+                id: "42".to_owned(),
+                status: Status::Running,
+                step: "pay".to_owned(),
+                since: 0,
+                revision: strides * COMMAND_STRIDE + 1,
+                effects: Vec::new(),
+                reason: None,
+                state: Bytes::new(),
+            };
+            let skip = record.next_operator_revision();
+            assert!(skip > record.revision);
+            for _ in 0..3 {
+                let next = record.next_command_revision();
+                assert!(next > record.revision);
+                record.revision = next;
+                assert!(!record.accepts(Command::Skip, skip), "{strides}");
+            }
+        }
+    }
 }

@@ -550,3 +550,39 @@ async fn a_message_takes_effect_after_a_failed_discard() {
         billing.stop().await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_retry_keeps_the_message_that_got_its_number_after_a_failover() {
+    for world in World::both("reused_number").await {
+        world.expect_keys(0..1).await;
+        let (broker, is_repaired) = (Broker::default(), Arc::new(AtomicBool::new(false)));
+        let letters = DeadLetters::new(world.database.clone());
+        broker.send([message(1, 0)]);
+        let billing = Billing::start(&world, &broker, &is_repaired);
+        let letter = wait_for_letter(&letters, 0).await;
+
+        // The lock stalls the retry's handler, while the row changes as on a promoted standby.
+        let mut stalling = world.connect().await;
+        stalling.begin().await.unwrap();
+        stalling.run("update effects set handled = 0").await.unwrap();
+        is_repaired.store(true, Ordering::Relaxed);
+        letters.retry(letter.number).await.unwrap();
+        let waiting = match world.dialect {
+            Dialect::Postgres => {
+                "select least(count(*), 1) from pg_stat_activity where datname = current_database() and wait_event = 'transactionid'"
+            }
+            Dialect::MariaDb => {
+                "select count(*) from information_schema.processlist where db = database() and info like 'update effects set disorder%'"
+            }
+        };
+        world.wait_for(1, waiting).await;
+        world.run("update unanimo_dead_letters set id = '2'").await;
+        stalling.commit().await.unwrap();
+
+        world
+            .wait_for(0, "select count(*) from unanimo_dead_letters")
+            .await;
+        assert_eq!(world.integers("select handled, last from effects").await, [2, 2]);
+        billing.stop().await;
+    }
+}

@@ -211,6 +211,16 @@ async fn a_message_has_its_effects_in_all_services_once() {
     let before = shop.shipping.integers(deliveries).await[0];
     assert_eq!(submit(&messages[0], "sofa").await, Decision::Commit);
     assert_eq!(shop.shipping.integers(deliveries).await, [before + 1]);
+    // So does a call whose branch finds the mark of a local change.
+    let (rejected, mut sql) = (message(32, 32), shop.shipping.connect().await);
+    inbox.once(&mut sql, &rejected).await.unwrap();
+    assert_eq!(submit(&rejected, "lamp").await, Decision::Commit);
+    assert_eq!(shop.shipping.integers(deliveries).await, [before + 3]);
+    // A mark that only the branch can see does not count.
+    let branches = branches(&rejected, "lamp");
+    let unmarked = inbox.submit(&client, &shop.stock.database, &rejected, branches, TIMEOUT);
+    let error = unmarked.await.unwrap_err().to_string();
+    assert!(error.contains("the database lacks it"), "{error}");
     shop.shipping.wait_for(0, nothing_prepared).await;
     assert_eq!(shop.shipped().await, [31, 31]);
     assert_eq!(

@@ -28,11 +28,7 @@ impl World {
         let first = Service::new(&format!("{server}/{first}")).await;
         let mut session = first.connect().await.unwrap();
         session.run(&format!("create database {name}")).await.unwrap();
-        let world = Self {
-            database: Service::new(&url).await,
-            url,
-            dialect,
-        };
+        let world = Self::at(url, dialect).await;
         // Two connections create the tables concurrently, like processes that start together.
         let (mut one, mut other) = (world.connect().await, world.connect().await);
         let (first, second) = tokio::join!(
@@ -44,6 +40,15 @@ impl World {
             message_key bigint primary key, last bigint not null, handled bigint not null, disorder bigint not null)";
         world.run(effects).await;
         world
+    }
+
+    /// An existing database, to which this call adds no tables.
+    pub(crate) async fn at(url: String, dialect: Dialect) -> Self {
+        Self {
+            database: Service::new(&url).await,
+            url,
+            dialect,
+        }
     }
 
     /// Creates the rows that count the effects of messages with these keys.

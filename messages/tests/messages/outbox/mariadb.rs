@@ -71,8 +71,9 @@ async fn messages_are_sent_after_the_outbox_was_truncated() {
 
 #[tokio::test]
 async fn a_crash_undoes_no_transaction_whose_message_was_sent() {
-    // The server flushes its log only at commits, not periodically.
-    let server = start("crash", &[("innodb-flush-log-at-timeout", "2700")]).await;
+    let start =
+        || MariaDbServer::start_without_background_flush(env!("CARGO_TARGET_TMPDIR").as_ref(), "crash");
+    let server = spawn_blocking(start).await.unwrap().unwrap();
     let world = TestOutbox::in_database("crash", server.url("")).await;
     // Simulates a commit that is visible, but not durable. The test does not use this connection again, because another commit on it
     // would flush the log.

@@ -9,4 +9,5 @@ mod pipelining;
 mod postgres_log;
 mod relay;
 mod support;
+mod switchover;
 mod tables;

@@ -61,7 +61,7 @@ impl TestOutbox {
         Self::in_schema(name, url.await.unwrap()).await
     }
 
-    async fn in_schema(name: &str, server: String) -> Self {
+    pub(crate) async fn in_schema(name: &str, server: String) -> Self {
         let create = format!("create schema {name}");
         postgres(&server).await.batch_execute(&create).await.unwrap();
         Self::create(name, format!("{server}?options=-csearch_path%3D{name}")).await
