@@ -1,8 +1,10 @@
 //! Keys and responses in PostgreSQL. A request claims its idempotency key with an advisory lock. Even if the lock is lost, the table's
 //! primary key refuses a second response.
 
+use std::sync::LazyLock;
 use std::time::Duration;
 
+use unanimo_messages::border::FORCE_SYNCHRONOUS_COMMIT;
 use unanimo_messages::{BoxError, Connection, Value};
 
 use super::{KeyState, halves};
@@ -26,12 +28,21 @@ const LIMITED_LOCK: &str = "select \
 
 /// Checks whether the key has a response. This is a separate statement, run after taking the lock, so that its snapshot includes the commit
 /// of the lock's previous owner.
-const FIND: &str = "select from unanimo_http_responses where id_high = $1 and id_low = $2";
+///
+/// The `for update` locks no row, but fails on a read-only server. The error closes the connection, which after a switchover would
+/// otherwise keep reading the stale responses of the old primary.
+const FIND: &str = "select from unanimo_http_responses where id_high = $1 and id_low = $2 \
+     and not exists (select from unanimo_http_responses where false for update)";
 
 const READ: &str = "select response from unanimo_http_responses where id_high = $1 and id_low = $2";
 
-/// Stores a response. Fails if the key has one.
-const STORE: &str = "insert into unanimo_http_responses (id_high, id_low, response) values ($1, $2, $3)";
+/// Stores a response. Fails if the key has one. The commit is synchronous, because a crash must not undo a response that the client has
+/// received.
+static STORE: LazyLock<String> = LazyLock::new(|| {
+    format!(
+        "insert into unanimo_http_responses (id_high, id_low, response) values ($1, $2, $3) returning {FORCE_SYNCHRONOUS_COMMIT}"
+    )
+});
 
 /// Deletes by the primary key. In a partitioned table several rows have the same `ctid`, so a deletion by `ctid` would wait for rows that
 /// another process has locked.
@@ -83,7 +94,7 @@ pub(super) async fn take(
 pub(super) async fn commit(sql: &mut impl Connection, id: &KeyId, record: &[u8]) -> Result<(), BoxError> {
     let [high, low] = halves(id);
     let values = [high, low, Value::Bytes(record)];
-    sql.commit_with(STORE, &values).await
+    sql.commit_with(&STORE, &values).await
 }
 
 pub(super) async fn roll_back(sql: &mut impl Connection) -> Result<(), BoxError> {

@@ -1,7 +1,7 @@
 //! Temporary outages and crashes of the database.
 
 use http::header::RETRY_AFTER;
-use local_processes::MariaDbServer;
+use local_processes::{MariaDbServer, PostgresServer};
 use tokio::task::block_in_place;
 use unanimo_http::Dialect;
 
@@ -46,16 +46,10 @@ async fn without_its_database_a_service_asks_for_a_retry() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_replayed_response_survives_a_database_crash() {
-    // The server flushes its log only at commits, not periodically.
-    let settings = [("innodb-flush-log-at-timeout", "2700")];
-    let mut server = block_in_place(|| MariaDbServer::start(&folder("repeated"), &settings)).unwrap();
-    let url = server.url("main");
-    let world = World {
-        database: Service::new(&url).await,
-        url,
-        dialect: Dialect::MariaDb,
-    };
-    let shop = Shop::new(world).await;
+    let start =
+        || MariaDbServer::start_without_background_flush(env!("CARGO_TARGET_TMPDIR").as_ref(), "repeated");
+    let mut server = block_in_place(start).unwrap();
+    let shop = Shop::new(World::at(server.url("main"), Dialect::MariaDb).await).await;
     let processes = [shop.start(long_timeouts()), shop.start(long_timeouts())];
     // Simulates a commit that is visible, but not durable.
     let set = "set global innodb_flush_log_at_trx_commit =";
@@ -67,4 +61,31 @@ async fn a_replayed_response_survives_a_database_crash() {
     block_in_place(|| server.start_again()).unwrap();
     assert_eq!(send(&processes[1], order(1, "succeed")).await, first);
     assert_eq!(shop.orders().await, [1, 1]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_response_survives_a_crash_despite_asynchronous_commits() {
+    let settings = [("synchronous_commit", "off"), ("wal_writer_delay", "10s")];
+    let mut server = block_in_place(|| PostgresServer::start(&folder("asynchronous"), &settings)).unwrap();
+    let shop = Shop::new(World::at(server.url("postgres"), Dialect::Postgres).await).await;
+    shop.world.run("checkpoint").await;
+    let process = shop.start(long_timeouts());
+    let mut answers = Vec::new();
+    // Several, because the first commit wakes the server's WAL writer.
+    for number in 0..5 {
+        answers.push(send(&process, order(number, "succeed")).await);
+    }
+    block_in_place(|| server.start_again()).unwrap();
+    for (number, answer) in (0..).zip(answers) {
+        assert_eq!(send(&process, order(number, "succeed")).await, answer);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_request_replaces_a_connection_that_has_become_read_only() {
+    let shop = Shop::new(World::new(Dialect::Postgres, "demoted").await).await;
+    let process = shop.start(long_timeouts());
+    assert_eq!(send(&process, order(1, "demote")).await.status, 201);
+    assert_eq!(send(&process, order(2, "succeed")).await.status, 201);
+    assert_eq!(shop.orders().await, [2, 2]);
 }

@@ -142,6 +142,8 @@ async fn place(
             return StatusCode::INTERNAL_SERVER_ERROR.into_response();
         }
         "autocommit" => sql.run("set autocommit = 1").await.unwrap(),
+        // Leaves a session like that of a primary after a switchover.
+        "demote" => sql.run("set default_transaction_read_only = on").await.unwrap(),
         "commit" => sql.run("commit").await.unwrap(),
         "refuse" => return (StatusCode::CONFLICT, "sold out").into_response(),
         "grow" => return "x".repeat(5000).into_response(),
