@@ -46,6 +46,12 @@ static READ_CHECKPOINT: Statement = Statement::new(
     "select from_offset from unanimo_inbox_offsets where consumer = $1 and log = $2 and next_offset = -1",
 );
 
+/// Lowers a checkpoint that has this value, so that writing the value again changes the row. Otherwise MariaDB would flush nothing.
+static LOWER_CHECKPOINT: Statement = Statement::new(
+    "update unanimo_inbox_offsets set from_offset = from_offset - 1 \
+     where consumer = $1 and log = $2 and next_offset = -1 and from_offset = $3",
+);
+
 /// Rows beyond the limit are left out. Their messages are redelivered, and the inbox deduplicates them.
 static READ_RANGES: Statement = Statement::new(
     "select from_offset, next_offset from unanimo_inbox_offsets where consumer = $1 and log = $2 and next_offset > $3 \
@@ -121,7 +127,9 @@ impl<D: Database> OffsetTable for Pool<D> {
             let mut next = found.first().map(|row| row.integer(0));
             if let Some(next) = &mut next {
                 *next = first_uncovered(*next, &read_ranges(sql, key, *next).await?);
-                // A range may be visible before it is durable. The commit of this write returns only when the range is durable, too.
+                // A range or the checkpoint may be visible before it is durable. The commit of these writes returns only when both are.
+                let values = [key[0], key[1], Value::Integer(*next)];
+                sql.execute(LOWER_CHECKPOINT.text(sql.dialect()), &values).await?;
                 write_checkpoint(sql, key, *next).await?;
             }
             sql.commit().await?;

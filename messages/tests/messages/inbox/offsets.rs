@@ -1,6 +1,8 @@
 //! Offsets that are stored with the effects of their messages.
 
-use unanimo_messages::{Connection as _, Dialect, Inbox, Mark, Message, OffsetStore};
+use local_processes::MariaDbServer;
+use tokio::task::block_in_place;
+use unanimo_messages::{Connection as _, Dialect, Inbox, Mark, Message, OffsetStore, create_consumer_tables};
 
 use super::session::Session;
 use super::world::{World, message};
@@ -129,5 +131,31 @@ async fn a_partition_resumes_beside_a_serializable_branch_in_doubt() {
     branch.run("prepare transaction 'serial_offsets'").await.unwrap();
     assert_eq!(store.resume_at(LOG).await.unwrap(), Some(5));
     world.run("commit prepared 'serial_offsets'").await;
+    assert_eq!(store.resume_at(LOG).await.unwrap(), Some(6));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_reader_resumes_only_after_effects_that_survive_a_crash() {
+    let start =
+        || MariaDbServer::start_without_background_flush(env!("CARGO_TARGET_TMPDIR").as_ref(), "resumed");
+    let mut server = block_in_place(start).unwrap();
+    let world = World::at(server.url("main"), Dialect::MariaDb).await;
+    create_consumer_tables(&mut world.connect().await).await.unwrap();
+    let inbox = Inbox::new("billing");
+    let store = inbox.offsets(world.database.clone());
+    store.reset(LOG, 5).await.unwrap();
+    // Simulates commits that are visible, but not durable.
+    let set = "set global innodb_flush_log_at_trx_commit =";
+    world.run(&format!("{set} 0")).await;
+    mark(&world, (&inbox, &store), 1, (5, 5))
+        .await
+        .commit()
+        .await
+        .unwrap();
+    store.resume_at(LOG).await.unwrap();
+    world.run(&format!("{set} 1")).await;
+
+    assert_eq!(store.resume_at(LOG).await.unwrap(), Some(6));
+    block_in_place(|| server.start_again()).unwrap();
     assert_eq!(store.resume_at(LOG).await.unwrap(), Some(6));
 }
