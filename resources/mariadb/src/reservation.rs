@@ -257,19 +257,12 @@ impl<R: Reservation> Reservations<R> {
             None => try_with_timeout(session.run("commit")).await?,
         }
         session.end();
-        if let (End::Cancel, None) = (end, &found) {
-            self.flush_earlier_attempt().await?;
+        // An earlier attempt may have cancelled the reservation with a commit that is not durable yet. With a shared journal any process
+        // ends a reservation that a crash brings back.
+        if matches!((end, &found), (End::Cancel, None)) && !self.database.names().shares_journal {
+            self.database.flush().await?;
         }
         Ok(found.is_some())
-    }
-
-    /// Waits for the commit of an earlier attempt, which may have deleted a reservation and not be durable yet. Does nothing with a shared
-    /// journal, where any process ends a reservation that a crash brings back.
-    async fn flush_earlier_attempt(&self) -> Result<(), ResourceError> {
-        match self.database.names().shares_journal {
-            true => Ok(()),
-            false => self.database.flush().await,
-        }
     }
 
     /// The statement that records the end of a reservation in its row.
@@ -454,7 +447,11 @@ impl<R: Reservation> ResourceManager for Reservations<R> {
         }
         self.database.branches().expect_rollback(transaction);
         if self.database.change(end, table::key(names, transaction)).await? == 0 {
-            self.flush_earlier_attempt().await?;
+            // The commit of an earlier attempt may not be durable yet.
+            match names.shares_journal {
+                true => _ = self.journal().sync().await?,
+                false => self.database.flush().await?,
+            }
         }
         self.database.branches().remove(transaction);
         Ok(())

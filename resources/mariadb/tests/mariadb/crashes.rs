@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use local_processes::MariaDbServer;
 use unanimo_mariadb::mysql_async::prelude::Queryable as _;
-use unanimo_participant::{ResourceError, ResourceManager as _, Settlement};
+use unanimo_participant::{ResourceError, ResourceManager, Settlement};
 
 use crate::support::{Script, TIMEOUT, World, abort, commit, start_server, take_lamp, transaction, yes};
 
@@ -84,7 +84,7 @@ async fn rows_that_are_only_locked_are_free_after_a_crash() {
     assert_eq!((is_free("lamp").await, is_free("sofa").await), (true, false));
 }
 
-fn start_unflushed(name: &str) -> MariaDbServer {
+pub(crate) fn start_unflushed(name: &str) -> MariaDbServer {
     MariaDbServer::start_without_background_flush(env!("CARGO_TARGET_TMPDIR").as_ref(), name).unwrap()
 }
 
@@ -131,4 +131,34 @@ async fn a_repeated_cancel_makes_the_first_one_durable() {
             "{is_by_hand}"
         );
     }
+}
+
+/// Kills the server after each step, because any later commit would flush the earlier ones.
+async fn assert_each_step_is_durable<M: ResourceManager>(
+    server: &mut MariaDbServer,
+    start: impl AsyncFn() -> M,
+) {
+    let redo = yes(&start().await, 1, take_lamp()).await;
+    server.start_again().unwrap();
+    assert_eq!(start().await.prepared().await.unwrap().len(), 1);
+    commit(&start().await, 1, redo).await;
+    server.start_again().unwrap();
+    let manager = start().await;
+    assert_eq!(manager.prepared().await.unwrap().len(), 0);
+    // The run that has made a promise commits it with other statements.
+    commit(&manager, 2, yes(&manager, 2, take_lamp()).await).await;
+    server.start_again().unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn promises_and_commits_are_durable_when_they_are_reported() {
+    let mut server = start_unflushed("reported");
+    let reserved = World::at(&server.url(""), "reserved").await;
+    let prepared = World::at(&server.url(""), "prepared").await;
+    assert_each_step_is_durable(&mut server, async || reserved.reserving().await).await;
+    assert_each_step_is_durable(&mut server, async || prepared.xa().await).await;
+    assert_eq!(
+        [reserved.lamps().await, prepared.lamps().await],
+        [(18, 2), (18, 0)]
+    );
 }

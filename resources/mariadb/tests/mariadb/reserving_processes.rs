@@ -10,8 +10,9 @@ use tokio::time::{Instant, sleep};
 use unanimo_core::{Generation, RequestHash};
 use unanimo_mariadb::{ConnectError, MariaDb, MariaDbOptions, Reservations};
 use unanimo_participant::shared_journal::{Lookup, Promise, SharedJournal};
-use unanimo_participant::{Bytes, Preparation, ResourceError, ResourceManager as _};
+use unanimo_participant::{Bytes, Preparation, ResourceError, ResourceManager as _, Settlement};
 
+use crate::crashes::start_unflushed;
 use crate::support::{
     CANCEL, EXPECT_ONE_ROW, Script, Scripts, TIMEOUT, World, connect_with_retry, start_server, take_lamp,
     transaction,
@@ -429,4 +430,26 @@ async fn a_no_after_a_cancelled_statement_keeps_its_reason() {
         "{voted:?}"
     );
     process.hold(2).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_repeated_manual_abort_makes_the_first_one_durable() {
+    let mut server = start_unflushed("settled");
+    let world = World::at(&server.url(""), "settled").await;
+    let process = ReservingProcess::start(&world, "127.0.0.1:1").await;
+    assert!(matches!(process.promise(1).await, Promise::Yes(_)));
+    // The first commit is visible, but not durable.
+    for flush in [0, 1] {
+        world
+            .run(&format!("set global innodb_flush_log_at_trx_commit = {flush}"))
+            .await;
+        process
+            .manager
+            .settle(transaction(1), Settlement::Abort)
+            .await
+            .unwrap();
+    }
+    server.start_again().unwrap();
+    let waiting = "select count(waiting_since) from unanimo_promises";
+    assert_eq!(world.rows::<i64>(waiting).await, [0]);
 }
