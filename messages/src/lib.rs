@@ -49,7 +49,6 @@ pub mod border {
     pub use crate::dead_letters::to_micros;
     pub use crate::pool::{Lease, Pool, with_default_timeout};
     pub use crate::schema::Schema;
-    pub use crate::statement::FORCE_SYNCHRONOUS_COMMIT;
 }
 
 pub use bytes::Bytes;

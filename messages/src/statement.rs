@@ -6,7 +6,7 @@ use crate::sql::Dialect;
 
 /// A PostgreSQL expression that replaces `synchronous_commit = off` until the end of the transaction. The consumer acknowledges a message
 /// after the commit, so a crash must not undo that commit.
-pub const FORCE_SYNCHRONOUS_COMMIT: &str = "set_config('synchronous_commit', \
+pub(crate) const FORCE_SYNCHRONOUS_COMMIT: &str = "set_config('synchronous_commit', \
      coalesce(nullif(current_setting('synchronous_commit'), 'off'), 'on'), true)";
 
 /// A statement for both servers.

@@ -1,48 +1,51 @@
 //! Keys and responses in PostgreSQL. A request claims its idempotency key with an advisory lock. Even if the lock is lost, the table's
 //! primary key refuses a second response.
 
-use std::sync::LazyLock;
 use std::time::Duration;
 
-use unanimo_messages::border::FORCE_SYNCHRONOUS_COMMIT;
 use unanimo_messages::{BoxError, Connection, Value};
 
 use super::{KeyState, halves};
 use crate::identity::KeyId;
 
+/// Sets the timeouts of a session. Also replaces `synchronous_commit = off`, because a crash must not undo a response that the client has
+/// received.
 const LIMITS: &str = "select \
      set_config('idle_in_transaction_session_timeout', $1, false), \
      set_config('statement_timeout', \
-         case current_setting('statement_timeout') when '0' then $1 else current_setting('statement_timeout') end, false)";
+         case current_setting('statement_timeout') when '0' then $1 else current_setting('statement_timeout') end, false), \
+     case current_setting('synchronous_commit') when 'off' then set_config('synchronous_commit', 'on', false) end";
+
+/// The condition that takes the key's lock. Fails on a read-only server, which refuses the `set_config`. The error closes the connection,
+/// which after a switchover would otherwise keep reading the stale responses of the old primary.
+macro_rules! where_locked {
+    () => {
+        "where case current_setting('transaction_read_only') when 'on' then set_config('transaction_read_only', 'off', true) is null \
+         else pg_try_advisory_xact_lock($1 # 'unanimo_http_responses'::regclass::oid::bigint) end"
+    };
+}
 
 /// Takes the key's lock, and returns a row if the lock was free.
-const LOCK: &str =
-    "select where pg_try_advisory_xact_lock($1 # 'unanimo_http_responses'::regclass::oid::bigint)";
+const LOCK: &str = concat!("select ", where_locked!());
 
-/// Takes the key's lock in a session that a pooler shares, and sets the statement and idle timeouts for this transaction only.
-const LIMITED_LOCK: &str = "select \
+/// Takes the key's lock in a session that a pooler shares, and applies the settings of [`LIMITS`] to this transaction only.
+const LIMITED_LOCK: &str = concat!(
+    "select \
      set_config('idle_in_transaction_session_timeout', $2, true), \
      set_config('statement_timeout', \
-         case current_setting('statement_timeout') when '0' then $2 else current_setting('statement_timeout') end, true) \
-     where pg_try_advisory_xact_lock($1 # 'unanimo_http_responses'::regclass::oid::bigint)";
+         case current_setting('statement_timeout') when '0' then $2 else current_setting('statement_timeout') end, true), \
+     case current_setting('synchronous_commit') when 'off' then set_config('synchronous_commit', 'on', true) end ",
+    where_locked!()
+);
 
 /// Checks whether the key has a response. This is a separate statement, run after taking the lock, so that its snapshot includes the commit
 /// of the lock's previous owner.
-///
-/// The `for update` locks no row, but fails on a read-only server. The error closes the connection, which after a switchover would
-/// otherwise keep reading the stale responses of the old primary.
-const FIND: &str = "select from unanimo_http_responses where id_high = $1 and id_low = $2 \
-     and not exists (select from unanimo_http_responses where false for update)";
+const FIND: &str = "select from unanimo_http_responses where id_high = $1 and id_low = $2";
 
 const READ: &str = "select response from unanimo_http_responses where id_high = $1 and id_low = $2";
 
-/// Stores a response. Fails if the key has one. The commit is synchronous, because a crash must not undo a response that the client has
-/// received.
-static STORE: LazyLock<String> = LazyLock::new(|| {
-    format!(
-        "insert into unanimo_http_responses (id_high, id_low, response) values ($1, $2, $3) returning {FORCE_SYNCHRONOUS_COMMIT}"
-    )
-});
+/// Stores a response. Fails if the key has one.
+const STORE: &str = "insert into unanimo_http_responses (id_high, id_low, response) values ($1, $2, $3)";
 
 /// Deletes by the primary key. In a partitioned table several rows have the same `ctid`, so a deletion by `ctid` would wait for rows that
 /// another process has locked.
@@ -94,7 +97,7 @@ pub(super) async fn take(
 pub(super) async fn commit(sql: &mut impl Connection, id: &KeyId, record: &[u8]) -> Result<(), BoxError> {
     let [high, low] = halves(id);
     let values = [high, low, Value::Bytes(record)];
-    sql.commit_with(&STORE, &values).await
+    sql.commit_with(STORE, &values).await
 }
 
 pub(super) async fn roll_back(sql: &mut impl Connection) -> Result<(), BoxError> {
