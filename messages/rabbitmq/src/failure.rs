@@ -36,7 +36,7 @@ pub(crate) fn of_publishing(error: &Error) -> Failure {
         _ if matches!(error.kind(), ErrorKind::SerialisationError(_)) => {
             Failure::Refused(format!("AMQP cannot carry it ({error})"))
         }
-        _ => connection_failure(error),
+        _ => of_connection(error),
     }
 }
 
@@ -53,11 +53,16 @@ pub(crate) fn of_consuming(error: &Error, queue: &str) -> Failure {
         Some((AMQPErrorKind::Soft(AMQPSoftError::ACCESSREFUSED), text)) => Failure::Refused(format!(
             "{text}. Permit reading the queue with rabbitmqctl set_permissions, and end its exclusive consumer if it has one"
         )),
-        _ => connection_failure(error),
+        _ if matches!(error.kind(), ErrorKind::ParsingError(_)) => Failure::Unavailable(format!(
+            "a message in the queue {queue} has a property or header name that is not UTF-8, and blocks the queue: remove it with \
+             another client, and correct its producer"
+        )),
+        _ => of_connection(error),
     }
 }
 
-fn connection_failure(error: &Error) -> Failure {
+/// Translates an error that concerns no particular message or queue.
+pub(crate) fn of_connection(error: &Error) -> Failure {
     Failure::Unavailable(format!("the connection or channel to RabbitMQ failed ({error})"))
 }
 

@@ -21,6 +21,7 @@
 //!
 //! Left out: the declaration of exchanges and queues, which is the operator's task.
 
+mod connection;
 mod failure;
 mod options;
 mod properties;

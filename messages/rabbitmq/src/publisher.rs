@@ -1,18 +1,20 @@
 //! Publishes messages, and waits for their confirms.
 
 use std::pin::pin;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::TryFutureExt as _;
 use lapin::options::{BasicPublishOptions, ConfirmSelectOptions};
 use lapin::types::ShortString;
-use lapin::{BasicProperties, Channel, Confirmation, Connection};
+use lapin::{BasicProperties, Channel, Confirmation};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout};
 use unanimo_messages::broker::{Failure, Link, Session};
 use unanimo_messages::{Message, PublishError, Publisher};
 
+use crate::connection::Connection;
 use crate::failure::{self, missing_queue};
 use crate::options::RabbitMqOptions;
 use crate::properties::{self, to_short_string};
@@ -42,11 +44,13 @@ struct ChannelPool {
     connection: Arc<Connection>,
     idle: Arc<Mutex<Vec<Channel>>>,
     permits: Arc<Semaphore>,
+    /// Whether a channel could not be opened, so that the connection must be replaced.
+    is_broken: Arc<AtomicBool>,
 }
 
 impl Session for ChannelPool {
     fn is_open(&self) -> bool {
-        self.connection.status().connected()
+        self.connection.status().connected() && !self.is_broken.load(Ordering::Relaxed)
     }
 }
 
@@ -108,10 +112,7 @@ impl Publisher for RabbitMqPublisher {
                 .into());
             }
             match timeout(CHECK_EVERY, &mut sending).await {
-                Ok(Ok(confirmation)) => {
-                    return self.check_confirmation(&confirmation, &message.topic);
-                }
-                Ok(Err(error)) => return Err(failure::of_publishing(&error).into()),
+                Ok(sent) => return self.check_confirmation(&sent?, &message.topic),
                 Err(_) if started.elapsed() < self.confirm_timeout => {}
                 Err(_) => {
                     let within = self.confirm_timeout;
@@ -136,6 +137,7 @@ impl ChannelPool {
             connection: Arc::new(connection),
             idle: Arc::default(),
             permits: Arc::new(Semaphore::new(channels.into())),
+            is_broken: Arc::default(),
         }
     }
 
@@ -146,27 +148,33 @@ impl ChannelPool {
         topic: ShortString,
         properties: BasicProperties,
         payload: &[u8],
-    ) -> lapin::Result<Confirmation> {
+    ) -> Result<Confirmation, Failure> {
         let _permit = self.permits.acquire().await;
         let idle = self.idle().pop();
         let channel = match idle {
             Some(channel) => channel,
-            None => {
-                let channel = self.connection.create_channel().await?;
-                channel.confirm_select(ConfirmSelectOptions::default()).await?;
-                channel
-            }
+            None => self.open_channel().await.map_err(|error| {
+                self.is_broken.store(true, Ordering::Relaxed);
+                failure::of_connection(&error)
+            })?,
         };
         let options = BasicPublishOptions {
             mandatory: true,
             immediate: false,
         };
-        let confirm = channel
-            .basic_publish(exchange, topic, options, payload, properties)
-            .await?;
-        let confirmation = confirm.await?;
+        let publish = channel.basic_publish(exchange, topic, options, payload, properties);
+        let confirmed = async { publish.await?.await }.await;
+        let confirmation = confirmed.map_err(|error| failure::of_publishing(&error))?;
         self.idle().push(channel);
         Ok(confirmation)
+    }
+
+    /// An error says nothing about the current message. The client remembers the error with which the server closed a channel, and returns
+    /// it again whenever it reuses that channel's id.
+    async fn open_channel(&self) -> lapin::Result<Channel> {
+        let channel = self.connection.create_channel().await?;
+        channel.confirm_select(ConfirmSelectOptions::default()).await?;
+        Ok(channel)
     }
 
     fn idle(&self) -> MutexGuard<'_, Vec<Channel>> {

@@ -5,14 +5,15 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use futures::{FutureExt as _, StreamExt as _};
+use lapin::Consumer;
 use lapin::options::{BasicAckOptions, BasicConsumeOptions, BasicQosOptions};
 use lapin::types::FieldTable;
-use lapin::{Connection, Consumer};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 use unanimo_messages::broker::Failure;
 use unanimo_messages::{Delivery, SubscribeError, Subscriber};
 
+use crate::connection::Connection;
 use crate::failure;
 use crate::options::RabbitMqOptions;
 use crate::properties::{self, to_short_string};
@@ -88,7 +89,7 @@ impl RabbitMqSubscriber {
 impl Subscription {
     async fn open(target: &Target, queue: &str, prefetch: u16) -> Result<Self, Failure> {
         let name = to_short_string("queue", queue)?;
-        let connection = target.connect().await?;
+        let mut connection = target.connect().await?;
         let consume = async {
             let channel = connection.create_channel().await?;
             channel.basic_qos(prefetch, BasicQosOptions::default()).await?;
@@ -96,10 +97,9 @@ impl Subscription {
             channel.basic_consume(name, "".into(), options, arguments).await
         };
         let consumer = target.with_timeout(consume).await?;
-        Ok(Self {
-            consumer: consumer.map_err(|error| failure::of_consuming(&error, queue))?,
-            connection,
-        })
+        let consumer = consumer.map_err(|error| failure::of_consuming(&error, queue))?;
+        connection.keep(consumer.clone());
+        Ok(Self { consumer, connection })
     }
 
     /// The next delivery. None if the subscription has ended.
@@ -154,5 +154,11 @@ impl Subscriber for RabbitMqSubscriber {
                 Err(error) => Some(failure::of_consuming(&error, &self.queue)),
             });
         failure.map_or(Ok(()), |failure| Err(failure.into()))
+    }
+
+    async fn close(self) {
+        if let Some(subscription) = self.subscription {
+            subscription.connection.close().await;
+        }
     }
 }

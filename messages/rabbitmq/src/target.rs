@@ -4,13 +4,14 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use lapin::uri::{AMQPScheme, AMQPUri};
-use lapin::{AsyncTcpStream, Connection, ConnectionProperties};
+use lapin::{AsyncTcpStream, ConnectionProperties};
 use percent_encoding::percent_decode_str;
 use thiserror::Error;
 use tokio::time::timeout;
 use tokio_util::compat::TokioAsyncReadCompatExt as _;
 use unanimo_messages::broker::{Failure, connect, is_local, password};
 
+use crate::connection::Connection;
 use crate::options::RabbitMqOptions;
 use crate::{failure, sockets, tls};
 
@@ -113,7 +114,7 @@ impl Target {
                 Some(config.map_err(Failure::Unavailable)?)
             }
         };
-        let connected = Connection::connector(
+        let connected = lapin::Connection::connector(
             uri,
             sockets::runtime(),
             async move |uri: AMQPUri, _| {
@@ -122,7 +123,7 @@ impl Target {
             },
             ConnectionProperties::default().with_connection_name("unanimo".into()),
         );
-        connected.await.map_err(|error| {
+        connected.await.map(Connection::new).map_err(|error| {
             failure::of_connecting(&error, &self.address(), &self.uri.authority.userinfo.username)
         })
     }

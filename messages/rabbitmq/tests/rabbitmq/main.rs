@@ -2,10 +2,12 @@
 
 #![allow(clippy::unwrap_used, missing_docs)]
 
+mod handover;
 mod interruptions;
 mod messages;
 #[path = "../../../tests/brokers/passwords.rs"]
 mod passwords;
+mod proxy;
 mod refusals;
 mod server;
 #[path = "../../../tests/brokers/support.rs"]

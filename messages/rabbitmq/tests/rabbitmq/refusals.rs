@@ -3,11 +3,13 @@
 use futures::{StreamExt as _, stream};
 use lapin::types::AMQPValue;
 use local_processes::PortBlock;
+use tokio::time::timeout;
 use unanimo_messages::{Message, PublishError, Publisher as _, SubscribeError, Subscriber as _};
 use unanimo_messages_rabbitmq::{RabbitMqOptions, RabbitMqPublisher, RabbitMqSubscriber};
 
+use crate::proxy::{Proxy, find};
 use crate::server::{Admin, MAX_MESSAGE, SERVER, options, publisher, subscriber};
-use crate::support::{message, receive};
+use crate::support::{TIMEOUT, message, next_delivery, receive};
 
 fn refused(result: Result<(), PublishError>) -> String {
     match result.unwrap_err() {
@@ -203,4 +205,58 @@ async fn a_refused_subscription_names_the_cause() {
     let error = subscriber.receive().await.map(drop).unwrap_err();
     assert!(matches!(error, SubscribeError::Refused { .. }), "{error}");
     assert!(!error.to_string().contains("hush"));
+}
+
+#[tokio::test]
+async fn errors_of_closed_channels_do_not_affect_later_messages() {
+    let server = SERVER.read().await;
+    Admin::connect(&server).await.declare("reused", &[]).await;
+    let options = RabbitMqOptions::new(format!("{}?channel_max=4&connection_timeout=60000", server.url()));
+    let (publisher, small) = (
+        RabbitMqPublisher::new(options).unwrap(),
+        message("reused", "a", 1),
+    );
+    let large = Message {
+        payload: vec![0; MAX_MESSAGE + 1].into(),
+        ..small.clone()
+    };
+    for _ in 0..4 {
+        refused(publisher.publish(&large).await);
+    }
+    // The server has closed a channel under each id, so this attempt may fail, but it must not blame the message.
+    let first = publisher.publish(&small).await;
+    assert!(!matches!(first, Err(PublishError::Refused { .. })), "{first:?}");
+    publisher.publish(&small).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_message_with_a_binary_property_is_reported() {
+    let server = SERVER.read().await;
+    Admin::connect(&server).await.declare("binary", &[]).await;
+    let proxy = Proxy::bind(&server).await;
+    // The client cannot send such a property, so the proxy changes the id.
+    let forwarding = proxy.forward(async |chunk| {
+        while let Some(at) = find(chunk, b"binary-a-1") {
+            chunk[at] = 0xff;
+        }
+    });
+    let (publisher, sent) = (
+        RabbitMqPublisher::new(proxy.options.clone()).unwrap(),
+        message("binary", "a", 1),
+    );
+    tokio::select! {
+        () = forwarding => panic!("the connection was closed"),
+        published = publisher.publish(&sent) => published.unwrap(),
+    }
+    let mut subscriber = subscriber(&server, "binary");
+    // The client drops its error if the connection fails while the subscription begins.
+    let reported = async {
+        loop {
+            let error = next_delivery(&mut subscriber).await.err().unwrap();
+            if error.to_string().contains("not UTF-8") {
+                return;
+            }
+        }
+    };
+    timeout(TIMEOUT, reported).await.unwrap();
 }

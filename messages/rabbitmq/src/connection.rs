@@ -1,0 +1,57 @@
+//! A connection that is closed when it is dropped.
+//!
+//! The client closes a connection only after all its channels, and a cancelled or failed call can leak a channel. With a consumer on that
+//! channel, the server would deliver messages that are never acknowledged.
+
+use std::ops::Deref;
+use std::sync::Arc;
+
+use lapin::Consumer;
+use lapin::protocol::constants::REPLY_SUCCESS;
+use tokio::runtime::Handle;
+
+pub(crate) struct Connection {
+    connection: Arc<lapin::Connection>,
+    consumer: Option<Consumer>,
+    runtime: Handle,
+}
+
+impl Connection {
+    pub(crate) fn new(connection: lapin::Connection) -> Self {
+        Self {
+            connection: Arc::new(connection),
+            consumer: None,
+            runtime: Handle::current(),
+        }
+    }
+
+    /// Keeps the consumer until the connection is closed. Dropping it earlier would send `basic.cancel`, which activates the queue's next
+    /// consumer without requeuing the unacknowledged messages. Later messages would overtake them.
+    pub(crate) fn keep(&mut self, consumer: Consumer) {
+        self.consumer = Some(consumer);
+    }
+
+    /// Closes the connection, and waits for the server's reply.
+    pub(crate) fn close(&self) -> impl Future<Output = ()> + use<> {
+        let (connection, consumer) = (Arc::clone(&self.connection), self.consumer.clone());
+        async move {
+            // Fails if the connection is already closed or lost.
+            let _ = connection.close(REPLY_SUCCESS, "OK".into()).await;
+            drop(consumer);
+        }
+    }
+}
+
+impl Deref for Connection {
+    type Target = lapin::Connection;
+
+    fn deref(&self) -> &Self::Target {
+        &self.connection
+    }
+}
+
+impl Drop for Connection {
+    fn drop(&mut self) {
+        self.runtime.spawn(self.close());
+    }
+}
