@@ -30,6 +30,7 @@ mod publisher;
 mod reader;
 mod session;
 mod source;
+mod stall;
 mod subscriber;
 
 pub use options::NatsOptions;

@@ -20,6 +20,7 @@ use crate::headers;
 use crate::order::Order;
 use crate::session::Connection;
 use crate::source::{LatestDelivery, Lease, NatsReceipt, Position, Source};
+use crate::stall::StallDetector;
 
 /// Duration of a request for messages. Until it expires, the server refuses requests of other processes, even if this process has lost
 /// its network.
@@ -50,11 +51,12 @@ pub(crate) struct Reader {
     is_standby: bool,
     /// Whether this process has used the subscription.
     has_subscribed: bool,
+    stall: StallDetector,
 }
 
 /// Why this process does not read.
 enum PullOutcome {
-    /// The connection was lost.
+    /// The connection or the request was lost.
     Lost,
     /// No process reads, but the last reader may be about to renew its request.
     Vacant,
@@ -71,6 +73,7 @@ impl Reader {
             was_vacant: false,
             is_standby: false,
             has_subscribed: false,
+            stall: StallDetector::default(),
         }
     }
 
@@ -121,6 +124,10 @@ impl Reader {
         let connection = self.source.connection().await?;
         let consumer = consumer::find(&connection, &self.source, self.has_subscribed).await?;
         self.has_subscribed = true;
+        // Since NATS 2.11.6 the server drops a second request silently, so the reader cannot rely on `Exceeded MaxWaiting`.
+        if consumer.cached_info().num_waiting > 0 {
+            return Ok(PullOutcome::OtherReader);
+        }
         if !self.begin_lease(&connection, consumer.cached_info()).await? {
             return Ok(PullOutcome::Vacant);
         }
@@ -137,14 +144,8 @@ impl Reader {
                     Failure::Refused(_) => return Err(failure),
                     Failure::Unavailable(_) => None,
                 },
-                () = sleep_until(last_received + HEARTBEAT * 2) => {
-                    // Dropped before the new request, because the server accepts only one at a time. Dropping the stream ends its
-                    // request.
-                    drop(messages);
-                    messages = request(&connection, &consumer).await?;
-                    last_received = Instant::now();
-                    continue;
-                }
+                // Without heartbeats another process may have become the reader, so the lease must end.
+                () = sleep_until(last_received + HEARTBEAT * 2) => return Ok(PullOutcome::Lost),
                 () = sleep(GAP_CHECK_DELAY), if is_waiting => {
                     order.is_intact = self.holds_all_pending(&connection, &consumer).await?;
                     if order.is_intact {
@@ -154,6 +155,7 @@ impl Reader {
                 }
             };
             let Some(message) = message else {
+                self.stall.record_loss(consumer.cached_info(), order.is_intact)?;
                 return Ok(PullOutcome::Lost);
             };
             last_received = Instant::now();
@@ -167,7 +169,13 @@ impl Reader {
                     }
                 }
                 (Some(StatusCode::IDLE_HEARTBEAT), _) => {}
-                (Some(StatusCode::TIMEOUT), _) => messages = request(&connection, &consumer).await?,
+                (Some(StatusCode::TIMEOUT), _) => {
+                    // Another process may have taken over since the request expired.
+                    if current_info(&connection, &consumer).await?.num_waiting > 0 {
+                        return Ok(PullOutcome::OtherReader);
+                    }
+                    messages = request(&connection, &consumer).await?;
+                }
                 (Some(_), Some("Exceeded MaxWaiting")) => return Ok(PullOutcome::OtherReader),
                 (Some(status), description) => {
                     let (name, description) = (&self.source.name, description.unwrap_or_default());
@@ -182,15 +190,13 @@ impl Reader {
 
     /// Begins a lease. False if the last reader may be about to renew its request; the next attempt decides.
     async fn begin_lease(&mut self, connection: &Connection, info: &Info) -> Result<bool, Failure> {
-        if info.num_waiting == 0 {
-            if !replace(&mut self.was_vacant, true) && info.num_ack_pending > 0 {
-                return Ok(false);
-            }
-            // Requests the messages of an earlier lease again. Otherwise the server would redeliver them only after their deadlines.
-            let held = self.source.held.all().into_iter();
-            let subjects = held.map(|(_, delivery)| delivery.acknowledge_at);
-            connection.acknowledge(subjects, AckKind::Nak(None)).await?;
+        if !replace(&mut self.was_vacant, true) && info.num_ack_pending > 0 {
+            return Ok(false);
         }
+        // Requests the messages of an earlier lease again. Otherwise the server would redeliver them only after their deadlines.
+        let held = self.source.held.all().into_iter();
+        let subjects = held.map(|(_, delivery)| delivery.acknowledge_at);
+        connection.acknowledge(subjects, AckKind::Nak(None)).await?;
         self.epoch += 1;
         self.source.lease.send_replace(Some(Lease {
             epoch: self.epoch,
@@ -205,8 +211,7 @@ impl Reader {
         connection: &Connection,
         consumer: &PullConsumer,
     ) -> Result<bool, Failure> {
-        let info = connection.run(".API.CONSUMER.INFO", consumer.get_info()).await?;
-        let info = info.map_err(|error| failure(&error))?;
+        let info = current_info(connection, consumer).await?;
         let held = self.source.held.all().into_iter();
         let received = held.filter(|(_, delivery)| delivery.epoch == self.epoch).count();
         Ok(info.num_ack_pending <= received)
@@ -247,6 +252,11 @@ impl Reader {
             let _ = self.deliveries.send(Ok(delivery)).await;
         }
     }
+}
+
+async fn current_info(connection: &Connection, consumer: &PullConsumer) -> Result<Info, Failure> {
+    let info = connection.run(".API.CONSUMER.INFO", consumer.get_info()).await?;
+    info.map_err(|error| failure(&error))
 }
 
 /// Requests messages. Dropping the result ends the request.

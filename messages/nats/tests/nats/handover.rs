@@ -3,15 +3,17 @@
 use std::time::Duration;
 
 use async_nats::jetstream::stream::Config;
-use tokio::time::sleep;
+use futures::{FutureExt as _, StreamExt as _};
+use tokio::time::{sleep, timeout};
 use unanimo_messages::Subscriber as _;
 use unanimo_messages_nats::{NatsPublisher, NatsSubscriber};
 
+use crate::log;
 use crate::network::TcpProxy;
 use crate::outcomes::publish;
 use crate::promises;
-use crate::server::{SERVER, create_stream, redelivering};
-use crate::support::{message, receive};
+use crate::server::{SERVER, create_stream, options, redelivering};
+use crate::support::{TIMEOUT, message, receive};
 
 #[tokio::test]
 async fn a_late_acknowledgement_of_the_former_reader_does_not_reorder() {
@@ -62,4 +64,34 @@ async fn nothing_confirmed_is_lost_or_out_of_order_when_connections_are_cut() {
     let subscriber = NatsSubscriber::new(options, topic, "billing");
     let (of_each_key, cut) = (100, move || network.cut());
     promises::nothing_confirmed_is_lost_or_out_of_order(of_each_key, topic, publisher, subscriber, cut).await;
+}
+
+/// Since NATS 2.11.6 the server does not answer a second request, so the process would take itself for the reader.
+#[tokio::test]
+async fn a_second_process_stands_by_without_a_pull_request() {
+    log::start();
+    let (url, topic) = (SERVER.url(), "standby");
+    create_stream(&url, topic, Config::default()).await;
+    let mut first = NatsSubscriber::new(options(&url), topic, "billing");
+    publish(&NatsPublisher::new(options(&url)), &message(topic, "a", 0)).await;
+    promises::settle(0, &mut first).await;
+    let client = async_nats::ConnectOptions::new()
+        .connection_timeout(TIMEOUT)
+        .connect(&url)
+        .await
+        .unwrap();
+    let subject = "$JS.API.CONSUMER.MSG.NEXT.standby.billing";
+    let mut requests = client.subscribe(subject).await.unwrap();
+    // The reply to a request shows that the server has processed all earlier commands of this client.
+    let round_trip = async || client.request("$JS.API.INFO", "".into()).await.is_ok();
+    while !round_trip().await {}
+    let _second = NatsSubscriber::new(options(&url), topic, "billing");
+    let standing_by = async {
+        while log::lines(&["standing by", topic]) == 0 {
+            sleep(Duration::from_millis(20)).await;
+        }
+    };
+    timeout(TIMEOUT, standing_by).await.unwrap();
+    while !round_trip().await {}
+    assert!(requests.next().now_or_never().is_none());
 }

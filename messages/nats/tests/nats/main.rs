@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, missing_docs)]
 
+mod bad_headers;
 mod delivery;
 mod failures;
 mod handover;
