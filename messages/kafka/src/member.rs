@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::time::Duration;
 
+use krafka::admin::AdminClient;
 use krafka::consumer::{
     AutoOffsetReset, Consumer, ConsumerRebalanceListener, IsolationLevel, TopicPartition,
 };
@@ -18,7 +19,7 @@ use unanimo_messages::broker::{Failure, error_chain};
 
 use crate::client::connect;
 use crate::failure::{check_topic, connect_failure, is_lost, is_rebalance, no_topic, topic_failure};
-use crate::offsets::{assigned, check_subscription, commit_offsets, metadata, reset_offsets};
+use crate::offsets::{assigned, check_subscription, commit_offsets, has_leader, metadata, reset_offsets};
 use crate::progress::{Position, Progress};
 use crate::source::Source;
 use crate::stored_offsets::StoredOffsets;
@@ -51,6 +52,7 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) struct Member<'a> {
     source: &'a Source,
     consumer: ConsumerGuard,
+    admin: AdminClient,
     /// The topic's id before the member joined.
     topic_id: [u8; 16],
     /// The topic's partitions before the member joined.
@@ -151,8 +153,8 @@ impl<'a> Member<'a> {
             stored: stored.clone(),
             consumer: OnceLock::new(),
         });
-        let consumer = connect(options, Some(CHECK_EVERY))
-            .await?
+        let client = connect(options, Some(CHECK_EVERY)).await?;
+        let consumer = client
             .consumer(&source.group)
             .enable_auto_commit(false)
             .auto_offset_reset(AutoOffsetReset::None)
@@ -182,6 +184,7 @@ impl<'a> Member<'a> {
         Ok(Self {
             source,
             consumer,
+            admin: client.admin(),
             topic_id: found.topic_id,
             partitions: found.partitions.into_keys().collect(),
             progress,
@@ -251,12 +254,16 @@ impl<'a> Member<'a> {
             let polled = records.iter().find(|record| record.partition == partition);
             let position = match polled {
                 Some(record) => Some(record.offset),
+                // Waits for a leader without an error, which would stop the other partitions.
+                None if !has_leader(&self.consumer, &self.source.topic, partition).await? => continue,
                 None => self.consumer.position(&self.source.topic, partition).await,
             };
             records.retain(|record| record.partition != partition);
             // No position means that the group has no offset for this partition yet. The next poll reports that as `NoOffset`.
             let Some(position) = position else { continue };
-            let next = stored.resume(&self.consumer, partition, position).await?;
+            let next = stored
+                .resume(&self.consumer, &self.admin, partition, position)
+                .await?;
             // The commit only serves Kafka's tools, which show the consumer lag.
             if next != position
                 && let Err(error) =

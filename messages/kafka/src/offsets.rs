@@ -33,6 +33,15 @@ async fn partitions(consumer: &Consumer, topic: &str) -> Result<Vec<i32>, Failur
     Ok(metadata(consumer, topic).await?.partitions.into_keys().collect())
 }
 
+/// Whether a broker serves the partition, according to the cached metadata.
+pub(crate) async fn has_leader(consumer: &Consumer, topic: &str, partition: i32) -> Result<bool, Failure> {
+    let found = metadata(consumer, topic).await?;
+    Ok(found
+        .partitions
+        .get(&partition)
+        .is_some_and(|found| found.leader >= 0))
+}
+
 /// The partitions that are assigned to this member.
 pub(crate) async fn assigned(consumer: &Consumer, topic: &str) -> Vec<i32> {
     consumer.assignment().await.remove(topic).unwrap_or_default()

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use krafka::admin::{AdminClient, ListOffsetsOptions, OffsetSpec, TopicPartition};
 use krafka::consumer::Consumer;
 use unanimo_messages::broker::{Failure, error_chain};
 use unanimo_messages::{BoxError, Offset, OffsetStore};
@@ -79,6 +80,7 @@ impl StoredOffsets {
     pub(crate) async fn resume(
         &self,
         consumer: &Consumer,
+        admin: &AdminClient,
         partition: i32,
         position: i64,
     ) -> Result<i64, Failure> {
@@ -86,9 +88,10 @@ impl StoredOffsets {
         let log = format!("{}{partition}", self.log_prefix(consumer).await?);
         let stored = self.store.resume_at(&log).await.map_err(unavailable)?;
         let watermarks = consumer.fetch_watermarks(topic, partition).await;
-        let (first, end) = watermarks.map_err(|error| topic_failure(&error, topic))?;
+        let (first, last_stable) = watermarks.map_err(|error| topic_failure(&error, topic))?;
         let mut next = stored.unwrap_or(position);
-        if !(first..=end).contains(&next) {
+        // An operator can set the group's offset beyond the start of an open transaction.
+        if next < first || (next > last_stable && next > self.high_watermark(admin, partition).await?) {
             report_lost(topic, (partition, next), first);
             next = first;
         }
@@ -138,6 +141,16 @@ impl StoredOffsets {
             }
         }
         stored
+    }
+
+    /// The end of a partition, including the records of open transactions.
+    async fn high_watermark(&self, admin: &AdminClient, partition: i32) -> Result<i64, Failure> {
+        let topic = &self.topic;
+        let latest = [(TopicPartition::new(topic, partition), OffsetSpec::Latest)];
+        let listed = admin.list_offsets(latest, ListOffsetsOptions::default()).await;
+        let listed = listed.and_then(|listed| listed.into_values().next().transpose());
+        let listed = listed.map_err(|error| topic_failure(&error, topic))?;
+        Ok(listed.ok_or_else(|| no_topic(topic))?.offset)
     }
 
     /// The prefix of the partitions' names in the store. It includes the topic's id, because offsets restart at zero in a recreated topic,

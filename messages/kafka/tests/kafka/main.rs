@@ -20,6 +20,7 @@ mod passwords;
 #[allow(dead_code)]
 #[path = "../../../tests/brokers/promises.rs"]
 mod promises;
+mod resuming;
 mod secrets;
 mod server;
 mod stored_offsets;

@@ -20,6 +20,19 @@ use crate::support::{TIMEOUT, fresh_folder, message, number, receive};
 static POSTGRES: LazyLock<PostgresServer> =
     LazyLock::new(|| PostgresServer::start(&fresh_folder(), &[]).unwrap());
 
+/// Creates a schema with a consumer's tables.
+pub(crate) async fn create_schema(name: &str) -> PostgresConnector {
+    let url = tokio::task::spawn_blocking(|| POSTGRES.url("postgres"))
+        .await
+        .unwrap();
+    let url = format!("{url}?options=-csearch_path%3D{name}");
+    let database = PostgresConnector::new(&url, None).await.unwrap();
+    let mut sql = database.connect().await.unwrap();
+    sql.batch_execute(&format!("create schema {name}")).await.unwrap();
+    create_consumer_tables(&mut sql).await.unwrap();
+    database
+}
+
 /// A service with its own schema, which consumes a topic with one partition and five messages.
 struct Service {
     name: &'static str,
@@ -37,21 +50,13 @@ impl Service {
         for n in 0..5 {
             publish(&publisher, &message(name, &n.to_string(), n)).await;
         }
-        let url = tokio::task::spawn_blocking(|| POSTGRES.url("postgres"))
-            .await
-            .unwrap();
-        let url = format!("{url}?options=-csearch_path%3D{name}");
-        let service = Self {
+        Self {
             name,
-            database: PostgresConnector::new(&url, None).await.unwrap(),
+            database: create_schema(name).await,
             inbox: Inbox::new(name),
             options: options(&network),
             _network: network,
-        };
-        service.run(&format!("create schema {name}")).await;
-        let mut sql = service.database.connect().await.unwrap();
-        create_consumer_tables(&mut sql).await.unwrap();
-        service
+        }
     }
 
     fn subscribe(&self, group: &str) -> KafkaSubscriber {
