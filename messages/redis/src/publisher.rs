@@ -13,7 +13,10 @@ use crate::session::{Connection, failure};
 /// The default maximum size of a value in Redis. The server closes the connection for a larger one.
 const MAX_PAYLOAD: usize = 512 * 1024 * 1024;
 
-/// The lowest value that Redis accepts for `proto-max-bulk-len`.
+/// The settings that limit the size of a value, and of a whole command.
+const LIMITS: [&str; 2] = ["proto-max-bulk-len", "client-query-buffer-limit"];
+
+/// The lowest value that Redis accepts for either of the [`LIMITS`].
 const LOWEST_MAX_PAYLOAD: usize = 1024 * 1024;
 
 /// Publishes to the stream that has the name of a message's topic, and creates the stream if it is missing.
@@ -34,18 +37,25 @@ impl RedisPublisher {
         }
     }
 
-    /// After a failed publish, returns the server's maximum value size if the payload exceeds it. None if the server does not show its
+    /// After a failed publish, returns the name and value of a limit that the payload exceeds. None if the server does not show its
     /// settings.
     ///
     /// The publish error itself does not name the cause, because the server closes the connection while the payload is being sent.
-    async fn exceeded_limit(&self, error: &RedisError, size: usize) -> Option<usize> {
+    async fn exceeded_limit(&self, error: &RedisError, size: usize) -> Option<(&'static str, usize)> {
         let may_be_size = error.code().is_none_or(|code| code == "ERR");
         if size <= LOWEST_MAX_PAYLOAD || !may_be_size {
             return None;
         }
         let connection = Connection::open(&self.options).await.ok()?;
-        let limit = setting(&connection, "proto-max-bulk-len").await?;
-        limit.parse::<usize>().ok().filter(|limit| size > *limit)
+        for name in LIMITS {
+            let limit = setting(&connection, name)
+                .await
+                .and_then(|limit| limit.parse().ok());
+            if let Some(limit) = limit.filter(|limit| size > *limit) {
+                return Some((name, limit));
+            }
+        }
+        None
     }
 }
 
@@ -64,9 +74,9 @@ impl Publisher for RedisPublisher {
         match connection.run(&append(message)).await {
             Ok(_) => Ok(()),
             Err(error) => match self.exceeded_limit(&error, message.payload.len()).await {
-                Some(limit) => Err(PublishError::Refused {
+                Some((name, limit)) => Err(PublishError::Refused {
                     reason: format!(
-                        "it is larger than {limit} bytes, the proto-max-bulk-len of Redis: raise that limit, or send a smaller message"
+                        "it is larger than {limit} bytes, the {name} of Redis: raise that limit, or send a smaller message"
                     ),
                 }),
                 // All other errors concern the whole topic, not this message.

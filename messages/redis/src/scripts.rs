@@ -81,10 +81,14 @@ end
 if #taken > 0 then
     return {'entries', taken, {}}
 end
-local info = redis.call('XINFO', 'STREAM', stream)
-for at = 1, #info, 2 do
-    if info[at] == 'last-generated-id' then
-        return {'nothing', info[at + 1]}
+-- XINFO STREAM would copy two whole messages.
+for _, list in ipairs(redis.call('XINFO', 'GROUPS', stream)) do
+    local of = {}
+    for at = 1, #list, 2 do
+        of[list[at]] = list[at + 1]
+    end
+    if of['name'] == group then
+        return {'nothing', of['last-delivered-id']}
     end
 end
 return {'nothing', '0-0'}

@@ -48,6 +48,8 @@ impl Connection {
         };
         // Forces RESP2, whatever the URL selects, because this crate parses replies in that format.
         let mut handshake = info.redis_settings().clone().set_protocol(ProtocolVersion::RESP2);
+        // The client would pipeline `CLIENT SETINFO`, and then lose the error with which the server closes a new connection.
+        handshake = handshake.set_skip_set_lib_name();
         if let Some(password) = password(options.password_file.as_deref()).await? {
             handshake = handshake.set_password(password);
         }
@@ -126,6 +128,9 @@ fn connect_failure(error: &RedisError, address: &str) -> Failure {
     match error.code() {
         Some("WRONGPASS" | "NOAUTH") => Failure::Refused(format!(
             "Redis at {address} refuses the user: check the name and the password"
+        )),
+        Some("DENIED") => Failure::Refused(format!(
+            "Redis at {address} is in protected mode, and refuses other hosts: give it a password"
         )),
         Some("ERR") if says("max number of clients") => Failure::Unavailable(format!(
             "Redis at {address} has too many connections: close some, or raise maxclients"

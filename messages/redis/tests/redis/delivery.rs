@@ -2,15 +2,16 @@
 
 use std::time::Duration;
 
-use redis::Value;
-use tokio::time::sleep;
+use local_processes::RedisServer;
+use redis::{Value, from_redis_value};
+use tokio::time::{sleep, timeout};
 use unanimo_messages::{Message, Subscriber as _};
 use unanimo_messages_redis::{RedisPublisher, RedisSubscriber};
 
 use crate::outcomes::publish;
 use crate::promises;
 use crate::server::{SERVER, options, redelivering, run};
-use crate::support::{message, receive};
+use crate::support::{TIMEOUT, fresh_folder, message, receive};
 
 #[tokio::test]
 async fn a_message_arrives_as_it_was_sent() {
@@ -154,4 +155,23 @@ async fn prefetch_is_limited_by_bytes() {
         return;
     }
     panic!("an acknowledgement failed in every group");
+}
+
+/// `XINFO STREAM` copies the first and the last message, and blocks the server meanwhile.
+#[tokio::test]
+async fn an_idle_subscriber_copies_no_messages() {
+    let server = RedisServer::start(&fresh_folder(), &[]).unwrap();
+    let url = server.url();
+    let _subscriber = RedisSubscriber::new(options(&url), "idle", "billing");
+    let blocked = async {
+        loop {
+            let commands: String = from_redis_value(run(&url, "INFO commandstats").await.unwrap()).unwrap();
+            if commands.contains("cmdstat_xread:") {
+                return commands;
+            }
+            sleep(Duration::from_millis(20)).await;
+        }
+    };
+    let commands = timeout(TIMEOUT, blocked).await.unwrap();
+    assert!(!commands.contains("xinfo|stream"), "{commands}");
 }

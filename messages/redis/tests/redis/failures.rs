@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use local_processes::RedisServer;
 use redis::from_redis_value;
-use tokio::io::copy_bidirectional;
-use tokio::net::TcpStream;
+use tokio::io::{copy, copy_bidirectional};
+use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::timeout;
 use unanimo_messages::{Message, Publisher as _, Subscriber as _};
 use unanimo_messages_redis::{RedisOptions, RedisPublisher, RedisSubscriber, Start};
@@ -56,6 +56,41 @@ async fn an_oversized_message_is_refused_without_blocking_others() {
         assert_failure(refusal(&publisher, &large).await, (true, "proto-max-bulk-len"));
         // The server has closed the connection, which the publisher may notice only with the next message.
         publish_until(&publisher, Result::is_ok).await;
+    }
+}
+
+#[tokio::test]
+async fn a_message_above_the_query_buffer_limit_is_refused() {
+    let server = RedisServer::start(&fresh_folder(), &[("client-query-buffer-limit", "1048576")]).unwrap();
+    let large = Message {
+        payload: vec![0; 4 * 1024 * 1024].into(),
+        ..message("orders", "a", 1)
+    };
+    let refused = refusal(&RedisPublisher::new(options(&server.url())), &large).await;
+    assert_failure(refused, (true, "client-query-buffer-limit"));
+}
+
+#[tokio::test]
+async fn protected_mode_is_reported() {
+    let server = RedisServer::start(&fresh_folder(), &[("protected-mode", "yes")]).unwrap();
+    let proxy = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let publisher = RedisPublisher::new(options(&format!("redis://{}", proxy.local_addr().unwrap())));
+    let forward = async {
+        loop {
+            let (mut near, _) = proxy.accept().await.unwrap();
+            // Redis takes every address but 127.0.0.1 for another host.
+            let socket = TcpSocket::new_v4().unwrap();
+            socket.bind("127.0.0.2:0".parse().unwrap()).unwrap();
+            // The client's first command arrives before the refusal, as it does over a network.
+            near.peek(&mut [0]).await.unwrap();
+            let mut far = socket.connect(server.address().parse().unwrap()).await.unwrap();
+            let _ = copy(&mut far, &mut near).await;
+        }
+    };
+    let sent = message("orders", "a", 1);
+    tokio::select! {
+        refused = refusal(&publisher, &sent) => assert_failure(refused, (false, "protected mode")),
+        () = forward => {}
     }
 }
 
