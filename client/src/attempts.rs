@@ -13,7 +13,7 @@ use unanimo_proto::transport::certificate_refused;
 use unanimo_proto::{ErrorReason, describe, is_tls_required, never_sent, not_sent};
 
 use crate::node::{Connection, NodeClient, request_with_deadline};
-use crate::nodes::Nodes;
+use crate::nodes::{CancellationGuard, Nodes};
 use crate::{CallError, ClientOptions};
 
 /// Upper limit for timeouts, so that adding one to an instant cannot overflow.
@@ -99,7 +99,9 @@ impl Attempts {
             let until = deadline.min(Instant::now() + self.options.attempt_timeout.min(MAX_TIMEOUT));
             let answered = match node.connection() {
                 Ok(connection) => {
+                    let cancellation = CancellationGuard::new(&self.nodes, index);
                     let answered = attempt(Arc::clone(&connection), until).await;
+                    std::mem::forget(cancellation);
                     // With one address, failover needs a new connection, which a load balancer or DNS may route to another node.
                     if self.nodes.count() == 1
                         && let Err(error) = &answered

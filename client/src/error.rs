@@ -171,7 +171,8 @@ impl CommitError {
 /// Why a call has no answer. It proves nothing about any transaction.
 #[derive(Debug, Error)]
 pub enum CallError {
-    /// The cluster refused the call, permanently or until the timeout.
+    /// The cluster refused the call permanently, or with [`ErrorReason::Premature`] until the timeout. Other temporary refusals end in
+    /// [`NoAnswer`](Self::NoAnswer).
     #[error("refused: {message}")]
     Refused {
         /// The machine-readable reason.
@@ -207,10 +208,11 @@ pub enum Doom {
         /// The error of the call.
         last_error: String,
     },
-    /// A reply had no valid branch report, the header in which a participant says whether it has joined. Either the service is not a
-    /// participant, or a proxy answered.
+    /// A reply had no valid branch report, the header in which a participant says whether it has joined. The call was refused or timed
+    /// out before it joined, the service is not a participant, or a proxy answered.
     #[error(
-        "a reply has no valid branch report ({problem}): the service is not a participant, or a proxy answered"
+        "a reply has no valid branch report ({problem}): the call was refused or timed out before it joined, the service is \
+         not a participant, or a proxy answered"
     )]
     Unreported {
         /// The error in the reply.

@@ -1,8 +1,11 @@
 //! The coordinator nodes, and which one to call next.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
+use tokio::time::Instant;
 use unanimo_core::table::ClusterIdentity;
 use unanimo_core::{Address, AddressError};
 use unanimo_proto::identity::IdentityHeader;
@@ -11,6 +14,9 @@ use unanimo_proto::transport::{BadAddress, Connector};
 use crate::ClientError;
 use crate::node::Node;
 use crate::preference::Preference;
+
+/// A call that is cancelled sooner than this says nothing about its node.
+const MIN_SUSPICIOUS_WAIT: Duration = Duration::from_millis(100);
 
 /// All nodes, with a preferred one.
 ///
@@ -26,6 +32,38 @@ pub(crate) struct Nodes {
     /// Nodes that require TLS or refused the client's certificate, or whose certificate the client refused. A node leaves this set when it
     /// answers a call.
     tls_failed: Arc<Mutex<BTreeSet<usize>>>,
+    /// The number of answered attempts, on all nodes.
+    answers: Arc<AtomicU64>,
+}
+
+/// Drop guard: fails over to the next address if an attempt is cancelled while the client gets no answers. Otherwise a caller whose own
+/// timeout is shorter than the ping timeout would keep calling a frozen node.
+pub(crate) struct CancellationGuard<'a> {
+    nodes: &'a Nodes,
+    index: usize,
+    started: Instant,
+    answers: u64,
+}
+
+impl<'a> CancellationGuard<'a> {
+    pub(crate) fn new(nodes: &'a Nodes, index: usize) -> Self {
+        Self {
+            nodes,
+            index,
+            started: Instant::now(),
+            answers: nodes.answers.load(Ordering::Relaxed),
+        }
+    }
+}
+
+impl Drop for CancellationGuard<'_> {
+    fn drop(&mut self) {
+        if self.started.elapsed() >= MIN_SUSPICIOUS_WAIT
+            && self.nodes.answers.load(Ordering::Relaxed) == self.answers
+        {
+            self.nodes.avoid(self.index);
+        }
+    }
 }
 
 impl Nodes {
@@ -55,6 +93,7 @@ impl Nodes {
             identity,
             foreign: Arc::default(),
             tls_failed: Arc::default(),
+            answers: Arc::default(),
         })
     }
 
@@ -92,6 +131,7 @@ impl Nodes {
 
     /// Notes that the node has answered a call, with a result or with a refusal that does not concern certificates.
     pub(crate) fn note_answered(&self, index: usize) {
+        self.answers.fetch_add(1, Ordering::Relaxed);
         let mut tls_failed = self.tls_failed.lock().unwrap_or_else(PoisonError::into_inner);
         tls_failed.remove(&index);
     }

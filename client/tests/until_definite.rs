@@ -341,6 +341,31 @@ async fn the_client_fails_over_from_a_node_that_is_down() {
 }
 
 #[tokio::test]
+async fn cancelled_calls_fail_over_from_a_frozen_node() {
+    let (_coordinator, address) = ScriptedCoordinator::start([Answer::Decide(Decision::Commit)]).await;
+    // The kernel accepts connections, and nothing reads from them.
+    let frozen = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let addresses = [frozen.local_addr().unwrap().to_string(), address];
+    let options = ClientOptions::new("test".parse().unwrap(), addresses.iter().map(String::as_str));
+    // Long timeouts, so that only the cancellation can cause the failover.
+    let keepalive = Keepalive {
+        timeout: TIMEOUT,
+        ..Keepalive::default()
+    };
+    let client = Client::new(
+        ClientOptions {
+            attempt_timeout: TIMEOUT,
+            ..options
+        },
+        &TcpConnector { keepalive },
+    )
+    .unwrap();
+    let cancelled = tokio::time::timeout(Duration::from_millis(200), submit(&client, TIMEOUT)).await;
+    assert!(cancelled.is_err());
+    assert_eq!(submit(&client, TIMEOUT / 2).await.1.unwrap(), Decision::Commit);
+}
+
+#[tokio::test]
 async fn after_a_timeout_the_outcome_is_unknown_and_never_an_abort() {
     let (coordinator, address) = ScriptedCoordinator::start([]).await;
     let client = client(&[&address]);
