@@ -1,7 +1,7 @@
 //! Calls between the processes of one participant: a branch that holds work belongs to the process with its database connection.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tonic::transport::Channel;
 use unanimo_core::{BranchInput, ClusterId, ParticipantId, TransactionId};
@@ -26,6 +26,19 @@ pub(crate) struct Peers {
     connector: Arc<dyn Connector>,
     clock: Arc<dyn Clock>,
     channels: Mutex<HashMap<String, Channel>>,
+}
+
+/// Drop guard: removes a cached channel if its call is cancelled. The connection may be dead, and TCP takes a quarter of an hour to detect
+/// that while data is unacknowledged.
+struct EvictionGuard<'a> {
+    peers: &'a Peers,
+    address: &'a str,
+}
+
+impl Drop for EvictionGuard<'_> {
+    fn drop(&mut self) {
+        self.peers.channels().remove(self.address);
+    }
 }
 
 impl Peers {
@@ -66,7 +79,9 @@ impl Peers {
                     epoch: 0,
                     watermark: None,
                 };
-                let voted = client.prepare(message.to_wire(&self.cluster)).await;
+                let voted = self
+                    .evict_if_cancelled(address, client.prepare(message.to_wire(&self.cluster)))
+                    .await;
                 voted.map(|vote| ParticipantAnswer::of_vote(vote.into_inner(), transaction))
             }
             BranchInput::Abort => {
@@ -76,7 +91,9 @@ impl Peers {
                     epoch: 0,
                     watermark: None,
                 };
-                let aborted = client.abort(message.to_wire(&self.cluster)).await;
+                let aborted = self
+                    .evict_if_cancelled(address, client.abort(message.to_wire(&self.cluster)))
+                    .await;
                 aborted.map(|reply| ParticipantAnswer::of_abort(reply.into_inner(), transaction))
             }
             _ => return None,
@@ -98,8 +115,15 @@ impl Peers {
         }
     }
 
+    async fn evict_if_cancelled<T>(&self, address: &str, call: impl Future<Output = T>) -> T {
+        let guard = EvictionGuard { peers: self, address };
+        let reply = call.await;
+        std::mem::forget(guard);
+        reply
+    }
+
     fn channel(&self, address: &str) -> Option<Channel> {
-        let mut channels = self.channels.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut channels = self.channels();
         if let Some(channel) = channels.get(address) {
             return Some(channel.clone());
         }
@@ -112,5 +136,9 @@ impl Peers {
         }
         channels.insert(address.to_owned(), channel.clone());
         Some(channel)
+    }
+
+    fn channels(&self) -> MutexGuard<'_, HashMap<String, Channel>> {
+        self.channels.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -60,6 +60,9 @@ impl Participant {
     /// health, the service's method takes precedence. A stream that its caller keeps open outlives this call, and keeps the data folder
     /// locked: end such streams when the participant has [stopped](Self::stopped).
     ///
+    /// The server pings every caller each second, and closes the connection after another second without a reply. Serve callers on slow
+    /// links, and those that do not poll their connection between calls, from a server of your own.
+    ///
     /// ```no_run
     /// # use tonic_health::pb::health_server::{Health, HealthServer};
     /// # async fn serve(participant: unanimo_participant::Participant, seats: impl Health) -> Result<(), Box<dyn std::error::Error>> {

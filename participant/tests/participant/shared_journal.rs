@@ -700,6 +700,33 @@ async fn a_frozen_holder_delays_a_branch_only_until_its_deadline() {
     eventually("the branch has ended", || participant.statistics().in_flight == 0).await;
 }
 
+#[tokio::test]
+async fn a_connection_to_a_silent_holder_is_replaced() {
+    let coordinator = FakeCoordinator::start();
+    let journal = Journal::new();
+    let (_participant, peer) = start(&coordinator, journal.clone()).await;
+    let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let by = Some(silent.local_addr().unwrap().to_string());
+    let prepare = async {
+        for held in (2..150).map(transaction) {
+            journal
+                .promises
+                .lock()
+                .unwrap()
+                .insert(held, Lookup::Held { by: by.clone() });
+            let mut message = Peer::message(held, Some("x"));
+            message.remaining = Duration::from_millis(200);
+            // The call may time out before the branch votes No.
+            let _ = peer.prepare_message(&message).await;
+        }
+    };
+    let accept_twice = async { (silent.accept().await.unwrap(), silent.accept().await.unwrap()) };
+    tokio::select! {
+        () = prepare => panic!("all calls used the first connection"),
+        _ = accept_twice => {}
+    }
+}
+
 /// A new leader requests a vote that another process has already given.
 #[tokio::test]
 async fn a_process_repeats_the_read_only_vote_of_the_holder() {

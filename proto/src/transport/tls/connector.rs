@@ -110,7 +110,8 @@ impl Credentials {
     ///
     /// The connection keeps using the certificates of its handshake. When one of them expires or its authority is removed, the connection
     /// closes, even in the middle of calls. So make another channel once a day, and whenever [`reloads`](Self::reloads) has risen; running
-    /// calls continue on the old channel.
+    /// calls continue on the old channel. Also make another one after a call has timed out: the channel sends no pings, and TCP takes a
+    /// quarter of an hour to detect a failed machine while data is unacknowledged.
     ///
     /// # Errors
     ///
