@@ -8,11 +8,12 @@ use std::time::Duration;
 use thiserror::Error;
 use tokio::time::timeout;
 use tokio_postgres::Config;
+use tokio_postgres::config::TargetSessionAttrs;
 use tokio_postgres::error::SqlState;
 use unanimo_core::{error_chain, trim_secret};
 
-use super::connection_string::urls;
 use super::driver::{BoxError, Cause, Driver};
+use super::hosts::{count_hosts, first_success, split_hosts};
 use super::sql::{Sql, TokioPostgres};
 use crate::names::identifier;
 
@@ -23,6 +24,10 @@ const UNACKNOWLEDGED_TIMEOUT: Duration = Duration::from_secs(30);
 /// The overall timeout for each host, in multiples of `connect_timeout`. `tokio-postgres` applies `connect_timeout` to each address of a
 /// host, but not to the login, so a frozen server would block it forever.
 const TIMEOUTS_PER_HOST: u32 = 4;
+
+/// With `target_session_attrs=read-write`, the time after which the next host is tried in parallel. Without that setting the delay is
+/// `connect_timeout`, because a standby could otherwise win against a slow primary.
+const NEXT_PRIMARY_DELAY: Duration = Duration::from_secs(1);
 
 /// Timeout of each step that sets up a session or checks the server. It is long, because creating a table waits for the disk.
 const SETUP_TIMEOUT: Duration = Duration::from_secs(60);
@@ -164,14 +169,7 @@ impl Target {
         if !has_several_hosts(config) {
             return false;
         }
-        let within = config.get_connect_timeout().copied();
-        for url in urls(config, None) {
-            let Ok(mut host) = url.parse::<Config>() else {
-                continue;
-            };
-            host.ssl_mode(config.get_ssl_mode())
-                .ssl_negotiation(config.get_ssl_negotiation())
-                .connect_timeout(within.unwrap_or(CONNECT_TIMEOUT));
+        for host in split_hosts(config) {
             if let Err(error) = self.open(driver, &host).await
                 && is_unsupported(&error)
             {
@@ -231,12 +229,27 @@ impl Target {
 
     async fn open<D: Driver>(&self, driver: &D, config: &Config) -> Result<D::Connection, ConnectionError> {
         let config = self.with_password(config).await?;
-        let hosts = u32::try_from(count_hosts(&config).max(1)).unwrap_or(u32::MAX);
-        let per_address = config.get_connect_timeout().copied().unwrap_or(CONNECT_TIMEOUT);
-        let within = per_address
-            .saturating_mul(TIMEOUTS_PER_HOST)
-            .saturating_mul(hosts);
-        let connected = timeout(within, driver.connect(&config, self.is_pooled)).await;
+        let hosts = split_hosts(&config);
+        let attempts = hosts.iter().map(|host| self.open_host(driver, host)).collect();
+        let delay = match config.get_target_session_attrs() {
+            TargetSessionAttrs::ReadWrite => NEXT_PRIMARY_DELAY,
+            _ => connect_timeout(&config),
+        };
+        first_success(attempts, delay).await.map_err(|errors| {
+            // A refusal says more than the timeout of another host.
+            let is_refusal = |error: &ConnectionError| !matches!(error, ConnectionError::TimedOut { .. });
+            let error = errors.into_iter().max_by_key(is_refusal);
+            error.unwrap_or_else(|| BoxError::from("the connection string names no host").into())
+        })
+    }
+
+    async fn open_host<D: Driver>(
+        &self,
+        driver: &D,
+        host: &Config,
+    ) -> Result<D::Connection, ConnectionError> {
+        let within = connect_timeout(host).saturating_mul(TIMEOUTS_PER_HOST);
+        let connected = timeout(within, driver.connect(host, self.is_pooled)).await;
         let connected = connected.map_err(|_| ConnectionError::TimedOut { within })?;
         connected.map_err(|error| match unsupported_certificate(&error) {
             Some(kind) => ConnectionError::UnsupportedCertificate { kind },
@@ -272,8 +285,8 @@ pub(crate) async fn with_setup_timeout<T>(step: impl Future<Output = T>) -> Resu
         .map_err(|_| ConnectionError::TimedOut { within })
 }
 
-fn count_hosts(config: &Config) -> usize {
-    config.get_hosts().len().max(config.get_hostaddrs().len())
+fn connect_timeout(config: &Config) -> Duration {
+    config.get_connect_timeout().copied().unwrap_or(CONNECT_TIMEOUT)
 }
 
 fn has_several_hosts(config: &Config) -> bool {
