@@ -11,6 +11,7 @@ mod all_rules;
 mod cluster;
 mod copy;
 mod driver;
+mod environment;
 #[path = "../../../postgres/tests/postgres/guards.rs"]
 mod guards;
 #[path = "../../../postgres/tests/postgres/holds.rs"]
