@@ -51,6 +51,10 @@ pub(crate) fn tls(opts: &Opts, url: &str, issuers: Option<&Path>) -> Result<Opti
             .with_danger_accept_invalid_certs(has("verify_ca=false"))
             .with_danger_skip_domain_validation(has("verify_identity=false"))
     });
+    // The driver recognises a wrong name by the text `NotValidForName` in the error, but rustls has reworded that error. It still quotes the
+    // expected name, so expecting this one makes the driver skip the check of the name, and no other check.
+    let is_any_name = chosen.skip_domain_validation() && !chosen.accept_invalid_certs();
+    let chosen = chosen.with_danger_tls_hostname_override(is_any_name.then_some("NotValidForName"));
     let chosen = match issuers {
         Some(file) => {
             check(file)?;

@@ -24,11 +24,13 @@ async fn the_server_certificate_is_verified() {
         options
     };
     let checked = "?require_ssl=true";
+    let any_name = "?require_ssl=true&verify_identity=false";
     let root = std::fs::read_to_string(file("root.crt")).unwrap();
     std::fs::write(file("bom.crt"), format!("\u{feff}{root}")).unwrap();
     for (host, settings, issuers) in [
         ("localhost", checked, "root.crt"),
         ("localhost", checked, "bom.crt"),
+        ("127.0.0.1", any_name, "root.crt"),
         (
             "127.0.0.1",
             "?require_ssl=true&verify_ca=false",
@@ -42,6 +44,12 @@ async fn the_server_certificate_is_verified() {
         (
             "localhost",
             checked,
+            "untrusted/ca.crt",
+            "invalid peer certificate",
+        ),
+        (
+            "127.0.0.1",
+            any_name,
             "untrusted/ca.crt",
             "invalid peer certificate",
         ),
