@@ -4,14 +4,16 @@ mod earlier_runs;
 mod expired_holds;
 mod handlers;
 mod hold_expiry;
-mod reappeared;
+mod idle_connections;
+mod promise_checks;
 mod wrong_setting;
 
 pub use earlier_runs::EarlierRuns;
 pub use expired_holds::HoldSearch;
 pub use handlers::{Handlers, Ticket, is_ticket};
 pub use hold_expiry::HoldExpiry;
-pub use reappeared::find_reappeared;
+pub use idle_connections::IdleConnections;
+pub use promise_checks::{count_lost, count_reappeared};
 pub use wrong_setting::{WrongSetting, join_settings};
 
 pub use crate::resource_manager::panic_text;

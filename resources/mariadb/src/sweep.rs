@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use unanimo_participant::database::find_reappeared;
+use unanimo_participant::database::{count_lost, count_reappeared};
 use unanimo_participant::{ResourceError, TransactionId};
 
 use crate::branch::database::Database;
@@ -107,40 +107,19 @@ async fn sweep(
     if !database.has_taken_over() {
         return Ok(());
     }
-    let before = database.branches().promised();
+    let (participant, branches) = (&database.names().participant, database.branches());
+    let mut missing = branches.promised();
     source.abort_interrupted().await?;
     let listed: BTreeSet<TransactionId> = source.list().await?.into_iter().collect();
-    let lost = count_lost(database, before, &listed).await?;
-    let is_known = |transaction| database.branches().is_known(transaction);
-    let reappeared = find_reappeared(listed.iter().copied(), is_known, source.list_own()).await?;
-    for transaction in &reappeared {
-        let participant = &database.names().participant;
-        tracing::error!(%participant, %transaction, "an ended promise has reappeared at the server, after a failover to a stale \
-            replica; restart the service, which compares its journal with the server");
-    }
-    metrics.set(listed.len(), ages.update(&listed), lost, reappeared.len());
+    missing.retain(|one| !listed.contains(one));
+    let is_lost =
+        |one| async move { Ok(!database.has_mark(one).await? && branches.promised().contains(&one)) };
+    let lost = count_lost(participant, missing, is_lost).await?;
+    let is_known = |one| branches.is_known(one);
+    let reappeared =
+        count_reappeared(participant, listed.iter().copied(), is_known, source.list_own()).await?;
+    metrics.set(listed.len(), ages.update(&listed), lost, reappeared);
     Ok(())
-}
-
-/// Counts the promises that the server has lost. `before` has the promises in memory, and must have been read before the server's list,
-/// `listed`.
-async fn count_lost(
-    database: &Database,
-    before: Vec<TransactionId>,
-    listed: &BTreeSet<TransactionId>,
-) -> Result<usize, ResourceError> {
-    let mut lost = 0;
-    for transaction in before.into_iter().filter(|one| !listed.contains(one)) {
-        // The promise may have ended since `listed` was read.
-        let is_committed = database.has_mark(transaction).await?;
-        if !is_committed && database.branches().promised().contains(&transaction) {
-            lost += 1;
-            let participant = &database.names().participant;
-            tracing::error!(%participant, %transaction, "the server has lost a promise: it was ended by hand, or lost in a failover \
-                to a stale replica; docs/operations/runbook.md, \"Branches changed by hand\"");
-        }
-    }
-    Ok(lost)
 }
 
 /// When a sweep first listed each promise. `XA RECOVER` gives no time, and the timestamp in an id may be far older than the promise: the

@@ -195,6 +195,8 @@ impl ResourceManager for Xa {
             ));
         }
         let prepared = database.recover().await?;
+        // An earlier run may have died between an `XA ROLLBACK` and its flush. This run acknowledges that abort without a statement.
+        database.flush().await?;
         for (transaction, _) in &prepared {
             database.branches().insert_earlier(*transaction);
         }

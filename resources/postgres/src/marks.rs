@@ -105,7 +105,7 @@ pub(crate) fn settle(names: &Names, transaction: TransactionId, request: Request
 
 /// Deletes a batch of marks of earlier runs. Keeps the marks of transactions that were unfinished when this run started, because only those
 /// transactions can still get a repeated Commit.
-pub(crate) fn delete_old_marks(names: &Names, unfinished: &[TransactionId], limit: u32) -> String {
+pub(crate) fn delete_old_marks(names: &Names, unfinished: &[TransactionId], limit: usize) -> String {
     let (participant, incarnation): (_, Incarnation) = (literal(&names.owner()), names.incarnation);
     let unfinished = array(unfinished);
     writing(&format!(

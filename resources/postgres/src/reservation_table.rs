@@ -12,7 +12,7 @@ use unanimo_participant::{ResourceError, Settlement, TransactionId};
 use crate::connections::connection::column;
 use crate::marks::{FORCE_SYNCHRONOUS_COMMIT, OPEN_TRANSACTION_ID, array, delete_by_key};
 use crate::names::{Names, literal};
-use crate::server::Server;
+use crate::server::{OpenPromise, Server};
 
 pub(crate) const TABLE: &str = "unanimo_reservations";
 
@@ -168,20 +168,12 @@ pub(crate) fn delete_marks(names: &Names, transactions: &[TransactionId]) -> Str
     format!("begin; {delete} and operation is null; commit")
 }
 
-/// A reservation without a decision.
-pub(crate) struct OpenReservation {
-    pub(crate) transaction: TransactionId,
-    pub(crate) age: Duration,
-    /// Whether this run has made the reservation.
-    pub(crate) is_from_this_run: bool,
-}
-
 /// The reservations without a decision.
-pub(crate) async fn list_open(server: &Server) -> Result<Vec<OpenReservation>, ResourceError> {
+pub(crate) async fn list_open(server: &Server) -> Result<Vec<OpenPromise>, ResourceError> {
     let rows = server.rows(&select_undecided(&server.names)).await?;
     let read = |row: &SimpleQueryRow| {
         let age = column(Some(row), 1).parse().ok()?;
-        Some(OpenReservation {
+        Some(OpenPromise {
             transaction: column(Some(row), 0).parse().ok()?,
             age: Duration::try_from_secs_f64(age).ok()?,
             is_from_this_run: column(Some(row), 2) == "t",

@@ -33,6 +33,13 @@ pub(crate) struct PreparedTransaction {
     pub(crate) age: Duration,
 }
 
+/// A promise of either kind that waits for its decision.
+pub(crate) struct OpenPromise {
+    pub(crate) transaction: TransactionId,
+    pub(crate) age: Duration,
+    pub(crate) is_from_this_run: bool,
+}
+
 pub(crate) struct Server {
     pub(crate) names: Names,
     /// Used only through [`take`](Self::take), which changes the settings of the connections.
@@ -44,6 +51,9 @@ pub(crate) struct Server {
     /// The connection for [`send_heartbeat`](Self::send_heartbeat).
     for_heartbeats: Pool<TokioPostgres>,
 }
+
+/// Maximum rows that one statement deletes or returns, so that it does not delay concurrent promises for long.
+pub(crate) const BATCH: usize = 10_000;
 
 pub(crate) const READ_ONLY: &str =
     "the server is a standby or a demoted primary, or default_transaction_read_only is on";
@@ -217,10 +227,9 @@ impl Server {
 
     /// Deletes a batch of marks of earlier runs. True if there may be more.
     pub(crate) async fn delete_marks(&self, unfinished: &[TransactionId]) -> Result<bool, ResourceError> {
-        const BATCH: u32 = 10_000;
         let delete = marks::delete_old_marks(&self.names, unfinished, BATCH);
         let deleted = self.rows(&format!("{delete} returning 1")).await?;
-        Ok(deleted.len() as u32 == BATCH)
+        Ok(deleted.len() == BATCH)
     }
 
     /// Deletes the marks of ended transactions.

@@ -3,12 +3,14 @@
 //! Only [`Lease::give_back`] returns a connection to the pool. A lease that is dropped closes its connection. Unlike the driver's own pool,
 //! this pool never resets connections, because a reset after `XA PREPARE` loses the commit.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use mysql_async::Conn;
-use tokio::sync::{Mutex as AsyncMutex, OwnedSemaphorePermit, Semaphore};
-use tokio::time::{Instant, timeout};
+use mysql_async::prelude::Queryable as _;
+use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
+use tokio::time::timeout;
+use unanimo_participant::database::IdleConnections;
 
 use super::checked::CheckedConnection;
 use super::connection::{ConnectionError, Target};
@@ -24,19 +26,19 @@ pub(crate) struct Pool {
     /// The statement that sets the session variables of each new connection.
     pub(crate) settings: String,
     permits: Arc<Semaphore>,
-    idle: Arc<Mutex<Vec<IdleConnection>>>,
+    idle: Arc<IdleConnections<IdleConnection>>,
 }
 
 struct IdleConnection {
     connection: Conn,
-    /// The start time of the next SQL transaction, if it was begun in advance.
-    begun: Option<Instant>,
+    /// Whether the next SQL transaction was begun in advance.
+    has_begun: bool,
 }
 
 /// A connection in use. Dropping it closes the connection.
 pub(crate) struct Lease {
     /// Shared with the running operation, which locks it.
-    pub(crate) connection: Arc<AsyncMutex<CheckedConnection>>,
+    pub(crate) connection: Arc<Mutex<CheckedConnection>>,
     /// The connection id that the server assigned.
     pub(crate) id: u32,
     /// The server's version.
@@ -45,7 +47,7 @@ pub(crate) struct Lease {
     pub(crate) is_new: bool,
     /// Whether the next SQL transaction was begun in advance, and its guard savepoint is set.
     pub(crate) has_begun: bool,
-    idle: Arc<Mutex<Vec<IdleConnection>>>,
+    idle: Arc<IdleConnections<IdleConnection>>,
     /// The connection counts towards the size of the pool while a clone exists.
     pub(super) permit: Arc<OwnedSemaphorePermit>,
 }
@@ -74,12 +76,17 @@ impl Pool {
         let Ok(Ok(permit)) = acquired else {
             return Err(NoConnection::Busy);
         };
-        // Last in, first out, so that the same few connections are reused, and the others stay idle.
-        let idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner).pop();
+        let probe = |mut idle: IdleConnection| async move {
+            idle.connection.ping().await.ok()?;
+            Some(idle)
+        };
+        let idle = self.idle.take(within, |_| false, probe).await;
         let is_new = idle.is_none();
-        let begun = idle.as_ref().and_then(|idle| idle.begun);
+        let has_begun = idle
+            .as_ref()
+            .is_some_and(|(idle, time)| idle.has_begun && *time < MAX_UNCHECKED_IDLE);
         let connection = match idle {
-            Some(idle) => idle.connection,
+            Some((idle, _)) => idle.connection,
             None => {
                 // Boxed, because the future of a login is large, and every statement would copy it.
                 let connected = Box::pin(self.target.connect_named(&self.names, &self.settings)).await;
@@ -89,9 +96,9 @@ impl Pool {
         Ok(Lease {
             id: connection.id(),
             version: connection.server_version(),
-            connection: Arc::new(AsyncMutex::new(CheckedConnection::new(connection))),
+            connection: Arc::new(Mutex::new(CheckedConnection::new(connection))),
             is_new,
-            has_begun: begun.is_some_and(|begun| begun.elapsed() < MAX_UNCHECKED_IDLE),
+            has_begun,
             idle: Arc::clone(&self.idle),
             permit: Arc::new(permit),
         })
@@ -99,9 +106,7 @@ impl Pool {
 
     /// Closes the idle connections.
     pub(crate) fn clear(&self) {
-        let idle = std::mem::take(&mut *self.idle.lock().unwrap_or_else(PoisonError::into_inner));
-        // Dropped after the lock is released, because closing connections takes time.
-        drop(idle);
+        self.idle.clear();
     }
 
     /// Whether all connections are in use.
@@ -114,12 +119,11 @@ impl Lease {
     /// Returns the connection to the pool. The connection must have no open transaction, except one that was begun in advance. If an
     /// operation has kept a handle, the connection is not reused, and closes with the last handle.
     pub(crate) fn give_back(self) {
-        let connection = Arc::into_inner(self.connection).map(AsyncMutex::into_inner);
+        let connection = Arc::into_inner(self.connection).map(Mutex::into_inner);
         if let Some(connection) = connection.and_then(CheckedConnection::into_reusable) {
-            let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
-            idle.push(IdleConnection {
+            self.idle.push(IdleConnection {
                 connection,
-                begun: self.has_begun.then(Instant::now),
+                has_begun: self.has_begun,
             });
         }
         // The permit is released last, so that the next caller finds the connection in the idle list.

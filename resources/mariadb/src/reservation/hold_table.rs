@@ -76,6 +76,15 @@ pub(super) fn delete(names: &Names, hold: &HoldId) -> String {
     format!("delete from {TABLE} where {}", row_filter(names, hold))
 }
 
+/// Makes the commit of the SQL transaction flush the log, without a visible change. The row's id is not valid for a hold.
+pub(super) fn touch(names: &Names) -> String {
+    let (participant, hold) = (names.owner(), "concat(' ', connection_id())");
+    format!(
+        "insert into {TABLE} values ('{participant}', {hold}, '', utc_timestamp(6), null); \
+         delete from {TABLE} where participant = '{participant}' and hold = convert({hold} using ascii) collate ascii_bin"
+    )
+}
+
 /// Ends the promise of all holds of a transaction that an operator has settled: deletes them, or returns them to their customer.
 pub(super) fn settle(names: &Names, transaction: TransactionId, settlement: Settlement) -> String {
     let own = format!(

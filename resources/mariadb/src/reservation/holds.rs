@@ -271,7 +271,9 @@ impl<R: Reservation> Reservations<R> {
         let (session, _) = database.begin_hold::<Row>(&begin).await?;
         let ended = kill_if_cancelled(database, &session, async {
             let Some((operation, state)) = lock(&session, database.names(), hold).await? else {
-                session.run("commit").await?;
+                // An earlier release may be visible, but not durable yet.
+                let touch = hold_table::touch(database.names());
+                session.run(&format!("{touch}; commit")).await?;
                 return Ok(true);
             };
             if !may_end(state) {

@@ -3,10 +3,16 @@
 use std::time::Instant;
 
 use local_processes::MariaDbServer;
+use unanimo_mariadb::Vote;
 use unanimo_mariadb::mysql_async::prelude::Queryable as _;
 use unanimo_participant::{ResourceError, ResourceManager, Settlement};
 
-use crate::support::{Script, TIMEOUT, World, abort, commit, start_server, take_lamp, transaction, yes};
+use crate::cluster::{Shop, connect};
+use crate::holds::{HOUR, id};
+use crate::silent_proxy::SilentProxy;
+use crate::support::{
+    Script, Scripts, TIMEOUT, World, abort, commit, start_server, take_lamp, transaction, yes,
+};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_killed_server_keeps_its_promises() {
@@ -40,6 +46,18 @@ async fn a_killed_server_keeps_its_promises() {
     }
     assert_eq!(reserved.lamps().await, (18, 2));
     assert_eq!(prepared.lamps().await, (19, 1));
+}
+
+#[tokio::test]
+async fn dead_idle_connections_fail_no_reservation() {
+    let world = World::new("dead_idle").await;
+    let (proxy, mut options) = (SilentProxy::start(&world.url).await, world.options());
+    options.url.clone_from(&proxy.url);
+    let manager = world.reserving_with(options).await;
+    commit(&manager, 1, yes(&manager, 1, take_lamp()).await).await;
+    proxy.silence_for_a_minute().await;
+    commit(&manager, 2, yes(&manager, 2, take_lamp()).await).await;
+    assert_eq!(world.lamps().await, (18, 2));
 }
 
 /// After a restart the server assigns connection ids from 1 again.
@@ -88,6 +106,12 @@ pub(crate) fn start_unflushed(name: &str) -> MariaDbServer {
     MariaDbServer::start_without_background_flush(env!("CARGO_TARGET_TMPDIR").as_ref(), name).unwrap()
 }
 
+/// Wraps a statement so that its commit is visible, but not durable.
+fn unflushed(statement: &str) -> String {
+    let set = "set global innodb_flush_log_at_trx_commit =";
+    format!("{set} 0; {statement}; {set} 1")
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn an_abort_survives_a_crash_of_the_server() {
     let mut server = start_unflushed("aborted");
@@ -115,11 +139,7 @@ async fn a_repeated_cancel_makes_the_first_one_durable() {
     for is_by_hand in [false, true] {
         let reserving = world.reserving().await;
         let redo = yes(&reserving, 1, take_lamp()).await;
-        // Simulates a cancel whose commit is visible, but not durable.
-        let set = "set global innodb_flush_log_at_trx_commit =";
-        world
-            .run(&format!("{set} 0; delete from unanimo_branches; {set} 1"))
-            .await;
+        world.run(&unflushed("delete from unanimo_branches")).await;
         match is_by_hand {
             true => reserving.settle(transaction(1), Settlement::Abort).await.unwrap(),
             false => abort(&reserving, 1, Some(redo)).await,
@@ -131,6 +151,58 @@ async fn a_repeated_cancel_makes_the_first_one_durable() {
             "{is_by_hand}"
         );
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_start_makes_the_rollbacks_of_the_previous_run_durable() {
+    let mut server = start_unflushed("rolled_back");
+    let world = World::at(&server.url(""), "rolled_back").await;
+    yes(&world.xa().await, 1, take_lamp()).await;
+    // The restart detaches the branch from its connection.
+    server.start_again().unwrap();
+    let (next, mut connection) = (world.xa().await, world.connect().await);
+    let recover = connection.query_first("xa recover format = 'SQL'").await;
+    let (_, _, _, branch): (i64, usize, usize, String) = recover.unwrap().unwrap();
+    // Simulates a run that died before it could flush its rollback.
+    connection
+        .query_drop(format!("xa rollback {branch}"))
+        .await
+        .unwrap();
+    assert_eq!(next.prepared().await.unwrap(), []);
+    server.start_again().unwrap();
+    assert_eq!(world.xa().await.prepared().await.unwrap(), []);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_repeated_release_makes_the_first_one_durable() {
+    let mut server = start_unflushed("released");
+    let world = World::at(&server.url(""), "released").await;
+    let (holds, cart) = (world.reserving().await.holds().await.unwrap(), id("cart"));
+    assert_eq!(holds.hold(&cart, take_lamp(), HOUR).await.unwrap(), Vote::Yes);
+    world.run(&unflushed("delete from unanimo_holds")).await;
+    assert!(holds.release(&cart).await.unwrap());
+    server.start_again().unwrap();
+    let left: Vec<String> = world
+        .connect()
+        .await
+        .query("select hold from unanimo_holds")
+        .await
+        .unwrap();
+    assert_eq!(left, [""; 0]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_sync_of_the_shared_journal_makes_earlier_commits_durable() {
+    let mut server = start_unflushed("synced");
+    let (world, shop) = (World::at(&server.url(""), "synced").await, Shop::start().await);
+    let manager = connect(&world.url, &shop.without_folder("synced", 1)).await;
+    let journal = manager.reservation(Scripts).shared_journal().unwrap();
+    let generation = journal.heartbeat("127.0.0.1:1").await.unwrap().witness.generation;
+    journal.confirm(generation, None).await.unwrap();
+    world.run(&unflushed("insert into sold values ('lamp')")).await;
+    journal.sync().await.unwrap();
+    server.start_again().unwrap();
+    assert_eq!(world.lamps().await, (20, 1));
 }
 
 /// Kills the server after each step, because any later commit would flush the earlier ones.

@@ -14,6 +14,8 @@ mod processes;
 mod reservations;
 mod reserving_processes;
 mod settings;
+#[path = "../../../postgres/tests/postgres/silent_proxy.rs"]
+mod silent_proxy;
 mod support;
 mod sweeps;
 mod tls;

@@ -3,12 +3,13 @@
 //! Only [`Lease::give_back`] returns a connection to the pool. A lease that is dropped closes its connection, and the server rolls back.
 //! Otherwise the next user could get a connection with an open SQL transaction.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
+use unanimo_participant::database::IdleConnections;
 
 use super::driver::{BoxError, Driver};
 use super::target::{ConnectionError, Target};
@@ -32,7 +33,7 @@ pub(crate) struct Pool<D: Driver> {
     /// The total number of connections opened, including closed ones.
     opened: AtomicUsize,
     permits: Arc<Semaphore>,
-    idle: Arc<Mutex<Vec<IdleConnection<D::Connection>>>>,
+    idle: Arc<IdleConnections<IdleConnection<D::Connection>>>,
 }
 
 /// A connection in use. Dropping it closes the connection.
@@ -52,7 +53,7 @@ pub(crate) struct Lease<C> {
     pub(crate) application: Option<String>,
     /// Names of the statements that the session has prepared.
     pub(crate) statements: Vec<&'static str>,
-    idle: Arc<Mutex<Vec<IdleConnection<C>>>>,
+    idle: Arc<IdleConnections<IdleConnection<C>>>,
     permit: OwnedSemaphorePermit,
 }
 
@@ -88,8 +89,7 @@ impl<D: Driver> Pool<D> {
     /// Adds a connection that was never leased.
     pub(crate) fn add(&self, connection: D::Connection) {
         self.opened.fetch_add(1, Ordering::Relaxed);
-        let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
-        idle.push(IdleConnection {
+        self.idle.push(IdleConnection {
             connection,
             application: None,
             statements: Vec::new(),
@@ -139,7 +139,7 @@ impl<D: Driver> Pool<D> {
         let Ok(Ok(permit)) = acquired else {
             return Err(NoConnection::Busy);
         };
-        let idle = self.take_idle();
+        let idle = self.take_idle(within).await;
         let was_idle = idle.is_some();
         let IdleConnection {
             connection,
@@ -189,24 +189,28 @@ impl<D: Driver> Pool<D> {
         Ok(connection)
     }
 
-    /// Last in, first out, so that the same few connections are reused, and the others stay idle.
-    fn take_idle(&self) -> Option<IdleConnection<D::Connection>> {
-        let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
-        std::iter::from_fn(|| idle.pop()).find(|idle| !D::is_closed(&idle.connection))
+    async fn take_idle(&self, within: Duration) -> Option<IdleConnection<D::Connection>> {
+        let probe = |mut idle: IdleConnection<D::Connection>| async move {
+            D::run(&mut idle.connection, "select 1").await.ok()?;
+            Some(idle)
+        };
+        let (idle, _) = self
+            .idle
+            .take(within, |idle| D::is_closed(&idle.connection), probe)
+            .await?;
+        Some(idle)
     }
 }
 
 impl<C> Lease<C> {
     /// Returns the connection to the pool. It must not have an open transaction.
     pub(crate) fn give_back(self) {
-        let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
-        idle.push(IdleConnection {
+        self.idle.push(IdleConnection {
             connection: self.connection,
             application: self.application,
             statements: self.statements,
             is_new: false,
         });
-        drop(idle);
         // Released last, so that the next user finds the connection.
         drop(self.permit);
     }

@@ -369,14 +369,13 @@ impl<D: Driver> Database<D> {
     }
 
     async fn sweep(&self) -> Result<(), ResourceError> {
-        if self.start.reserves() {
-            // Does not abort interrupted branches, because the participant cancels their reservations.
-            return self.sweep.sweep_reservations().await;
+        // With reservations, the participant itself cancels interrupted branches.
+        if !self.start.reserves() {
+            for transaction in self.branches.all_interrupted() {
+                self.abort(transaction).await?;
+            }
         }
-        for transaction in self.branches.all_interrupted() {
-            self.abort(transaction).await?;
-        }
-        self.sweep.sweep_prepared().await
+        self.sweep.sweep().await
     }
 }
 

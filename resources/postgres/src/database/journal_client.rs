@@ -17,7 +17,7 @@ use crate::connections::connection::column;
 use crate::connections::driver::Driver;
 use crate::journal::{Journal, RecordResult, tables};
 use crate::promise_kind::PromiseKind;
-use crate::server::Server;
+use crate::server::{BATCH, Server};
 
 /// Retry interval for writing the record of a promise.
 const RETRY_INTERVAL: Duration = Duration::from_millis(10);
@@ -27,9 +27,6 @@ pub(crate) const ORPHAN_AGE: Duration = Duration::from_secs(2);
 
 /// How long a lookup waits for the server to end the session of a dead process.
 const SESSION_END_TIMEOUT: Duration = Duration::from_millis(500);
-
-/// Maximum rows that one statement deletes, so that it does not delay concurrent promises for long.
-const DELETE_BATCH: usize = 10_000;
 
 pub(crate) struct JournalClient<D: Driver> {
     server: Arc<Server>,
@@ -126,8 +123,8 @@ impl<D: Driver> JournalClient<D> {
         let locks = self.server.rows(tables::SELECT_LOCK_KEYS).await?;
         let keys = locks.iter().filter_map(|row| column(Some(row), 0).parse().ok());
         let keys: Vec<u64> = keys.map(i64::cast_unsigned).collect();
-        for delete in tables::delete_closed(names, kind, below, &keys, DELETE_BATCH) {
-            while self.server.rows(&delete).await?.len() == DELETE_BATCH {}
+        for delete in tables::delete_closed(names, kind, below, &keys, BATCH) {
+            while self.server.rows(&delete).await?.len() == BATCH {}
         }
         Ok(())
     }

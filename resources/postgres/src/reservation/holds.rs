@@ -14,14 +14,14 @@ use unanimo_participant::database::{HoldExpiry, HoldSearch};
 use unanimo_participant::{Bytes, ResourceError, TransactionId};
 
 use super::decision::{End, commit_after_service, run, run_with_echo, unreadable};
-use super::{BATCH, Reservation, Reservations, hold_table};
+use super::{Reservation, Reservations, hold_table};
 use crate::branch::session::Session;
 use crate::connections::connection::column;
 use crate::connections::driver::{BoxError, Driver};
 use crate::connections::failure::Failure;
 use crate::connections::sql::TokioPostgres;
 use crate::database::Database;
-use crate::server::TIMEOUT;
+use crate::server::{BATCH, TIMEOUT};
 
 /// Holds of a service's customers, which reserve resources before an order. Clones share their connections.
 ///

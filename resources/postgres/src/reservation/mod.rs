@@ -25,6 +25,7 @@ use crate::connections::sql::{Sql, TokioPostgres};
 use crate::database::Database;
 use crate::promise_kind::PromiseKind;
 use crate::reservation_table as table;
+use crate::server::BATCH;
 use decision::End;
 pub use holds::Holds;
 use journal::ReservationJournal;
@@ -32,9 +33,6 @@ use journal::ReservationJournal;
 /// The redo of a reservation. It is a constant, because the server stores all of the reservation's data. The redo of a prepared transaction
 /// begins with another byte.
 const REDO: &[u8] = &[2];
-
-/// Maximum rows that one statement deletes or returns.
-const BATCH: usize = 10_000;
 
 /// A service that reserves the resources of an operation, such as an item of the stock, and confirms or cancels the reservation after the
 /// decision.

@@ -171,7 +171,7 @@ async fn a_promise_outlives_a_restart_of_the_server() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_promise_costs_one_forced_write() {
     const PROMISES: usize = 24;
-    // A long delay, so that the server's background writer does not write the records of asynchronous commits.
+    // A long delay, so that the server's WAL writer does not flush the records of asynchronous commits.
     let settings = [("max_prepared_transactions", "400"), ("wal_writer_delay", "10s")];
     let server = PostgresServer::start(&fresh_folder(), &settings).unwrap();
     let world = World::at(&server.url("postgres"), "forced").await;
@@ -280,13 +280,13 @@ async fn delay_deletions(world: &World, lock: u32) {
     world.client.batch_execute(&delay).await.unwrap();
 }
 
-/// Makes a process promise a transaction as soon as its branch is unlocked. Checks that the new record survives `others`, the other
-/// process's delayed call.
+/// Promises a transaction in this process once the other process releases the branch lock. Checks that `delayed_call`, the other process's
+/// late deletion, leaves the new record intact.
 async fn assert_later_promise_keeps_record(
     world: &World,
     (postgres, journal): (Postgres, Arc<dyn SharedJournal>),
     lock: u32,
-    others: impl Future<Output = ()>,
+    delayed_call: impl Future<Output = ()>,
 ) {
     let (tx, hash) = (transaction(1), RequestHash::NONE);
     let deadline = tokio::time::Instant::now() + TIMEOUT;
@@ -298,7 +298,7 @@ async fn assert_later_promise_keeps_record(
     assert!(matches!(promised, Ok(Promise::Yes(_))), "{promised:?}");
     let unlock = format!("select pg_advisory_unlock({lock})");
     world.client.batch_execute(&unlock).await.unwrap();
-    others.await;
+    delayed_call.await;
     match journal.find(tx).await.unwrap() {
         Lookup::Promised { record, .. } => assert_eq!(record, "other"),
         found => panic!("{found:?}"),
@@ -306,7 +306,7 @@ async fn assert_later_promise_keeps_record(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_repeated_prepare_is_refused_although_its_id_closes_after_the_record() {
+async fn a_repeated_prepare_is_refused_if_the_watermark_passes_it_mid_promise() {
     let world = World::new("closing_repeat").await;
     let (postgres, journal) = start_registered(&world.options(), "127.0.0.1:1").await;
     let (tx, hash) = (transaction(1), RequestHash::NONE);
@@ -475,7 +475,7 @@ async fn another_process_ends_a_promise_that_a_vacuum_waits_for() {
 
         let found = journal.find(tx).await.unwrap();
         assert!(matches!(found, Lookup::Promised { .. }), "{found:?}");
-        // These calls need the marks, and must give up the only connection for commits.
+        // These calls block on the table of marks, so they must time out and release the only connection for commits.
         let unknown = journal.find(transaction(9)).await.map(drop);
         for refused in [unknown, journal.close_below(transaction(1)).await] {
             let error = unanimo_core::error_chain(&refused.unwrap_err());
@@ -589,7 +589,7 @@ async fn a_name_keeps_its_kind_of_promises() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn only_one_of_two_kinds_starts_at_the_same_moment() {
+async fn concurrent_starts_with_different_promise_kinds_admit_only_one() {
     let world = World::new("two_kinds").await;
     let [preparing, reserving] = journals_of_both_kinds(&world).await;
     let (one, other) = tokio::join!(
@@ -612,7 +612,7 @@ async fn a_suspended_process_checks_its_kind_in_a_restored_database() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_process_continues_in_a_rewritten_table_unless_it_has_the_other_kind() {
+async fn a_process_survives_a_table_rewrite_unless_the_stored_promise_kind_changed() {
     let world = World::new("rewritten").await;
     let shop = Shop::start().await;
     let process = Process::start(&world.url, shop.without_folder("rewritten", 1)).await;
@@ -632,7 +632,7 @@ async fn a_process_continues_in_a_rewritten_table_unless_it_has_the_other_kind()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_reload_makes_commits_synchronous_but_not_asynchronous() {
+async fn a_config_reload_can_strengthen_synchronous_commit_but_not_weaken_it() {
     for (before, after) in [("on", "off"), ("local", "on")] {
         assert_eq!(
             settings_of_commits(before, after).await,

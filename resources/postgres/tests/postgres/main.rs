@@ -36,8 +36,10 @@ mod promises;
 mod records;
 mod reserving_processes;
 mod settings;
+mod silent_servers;
 mod sweeps;
 mod why;
 
 mod driver;
+mod silent_proxy;
 mod support;

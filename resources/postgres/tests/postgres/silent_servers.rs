@@ -1,0 +1,33 @@
+//! Servers that neither answer nor close their connections.
+
+use std::net::TcpListener;
+
+use crate::silent_proxy::SilentProxy;
+use crate::support::{World, commit, take_seat, yes};
+
+#[tokio::test]
+async fn a_frozen_host_does_not_block_the_next_one() {
+    let world = World::new("frozen_host").await;
+    // The kernel completes the TCP handshake, although the listener never accepts.
+    let frozen = TcpListener::bind("127.0.0.1:0").unwrap();
+    let mut options = world.options();
+    let url = options
+        .url
+        .replace('@', &format!("@{},", frozen.local_addr().unwrap()));
+    options.url = format!("{url}&target_session_attrs=read-write");
+    let postgres = world.start_with(options).await;
+    commit(&postgres, 1, yes(&postgres, 1, take_seat(1)).await).await;
+    assert_eq!(world.taken().await, [1]);
+}
+
+#[tokio::test]
+async fn dead_idle_connections_fail_no_operation() {
+    let world = World::new("dead_idle").await;
+    let (proxy, mut options) = (SilentProxy::start(&world.url).await, world.options());
+    options.url.clone_from(&proxy.url);
+    let postgres = world.start_with(options).await;
+    commit(&postgres, 1, yes(&postgres, 1, take_seat(1)).await).await;
+    proxy.silence_for_a_minute().await;
+    commit(&postgres, 2, yes(&postgres, 2, take_seat(2)).await).await;
+    assert_eq!(world.taken().await, [1, 2]);
+}
