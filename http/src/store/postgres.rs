@@ -8,13 +8,21 @@ use unanimo_messages::{BoxError, Connection, Value};
 use super::{KeyState, halves};
 use crate::identity::KeyId;
 
-/// Sets the timeouts of a session. Also replaces `synchronous_commit = off`, because a crash must not undo a response that the client has
-/// received.
-const LIMITS: &str = "select \
-     set_config('idle_in_transaction_session_timeout', $1, false), \
-     set_config('statement_timeout', \
-         case current_setting('statement_timeout') when '0' then $1 else current_setting('statement_timeout') end, false), \
-     case current_setting('synchronous_commit') when 'off' then set_config('synchronous_commit', 'on', false) end";
+/// Selects the settings of the layer. `$limit` is the parameter with the timeout, and `$is_local` restricts them to the transaction. Also
+/// replaces `synchronous_commit = off`, because a crash must not undo a response that the client has received.
+macro_rules! select_limits {
+    ($limit:literal, $is_local:literal) => {
+        concat!(
+            "select set_config('idle_in_transaction_session_timeout', ", $limit, ", ", $is_local, "), ",
+            "set_config('statement_timeout', case current_setting('statement_timeout') when '0' then ", $limit,
+            " else current_setting('statement_timeout') end, ", $is_local, "), ",
+            "case current_setting('synchronous_commit') when 'off' then set_config('synchronous_commit', 'on', ", $is_local, ") end "
+        )
+    };
+}
+
+/// Applies the settings to a session.
+const LIMITS: &str = select_limits!("$1", false);
 
 /// The condition that takes the key's lock. Fails on a read-only server, which refuses the `set_config`. The error closes the connection,
 /// which after a switchover would otherwise keep reading the stale responses of the old primary.
@@ -29,14 +37,7 @@ macro_rules! where_locked {
 const LOCK: &str = concat!("select ", where_locked!());
 
 /// Takes the key's lock in a session that a pooler shares, and applies the settings of [`LIMITS`] to this transaction only.
-const LIMITED_LOCK: &str = concat!(
-    "select \
-     set_config('idle_in_transaction_session_timeout', $2, true), \
-     set_config('statement_timeout', \
-         case current_setting('statement_timeout') when '0' then $2 else current_setting('statement_timeout') end, true), \
-     case current_setting('synchronous_commit') when 'off' then set_config('synchronous_commit', 'on', true) end ",
-    where_locked!()
-);
+const LIMITED_LOCK: &str = concat!(select_limits!("$2", true), where_locked!());
 
 /// Checks whether the key has a response. This is a separate statement, run after taking the lock, so that its snapshot includes the commit
 /// of the lock's previous owner.

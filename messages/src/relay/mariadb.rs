@@ -27,7 +27,7 @@ use crate::relay::gaps::{Gaps, RowUse};
 use crate::relay::options::{RelayError, RelayOptions};
 use crate::relay::queues::{OutboxRow, Refusal};
 use crate::relay::refused_messages::RefusedMessage;
-use crate::relay::store::{OutboxDatabase, Page, Store};
+use crate::relay::store::{OutboxDatabase, Page, READ_ONLY, Store};
 use crate::sql::{BoxError, Dialect};
 
 /// Timeout of a statement.
@@ -187,7 +187,7 @@ impl Store for MariaDbStore {
                 self.outbox.value(CHECK_CHANGES).await?;
             // After a switchover only a new connection reaches the primary, whose outbox has the new messages.
             if is_read_only {
-                return Err("the server has become read-only, as after a switchover".into());
+                return Err(READ_ONLY.into());
             }
             // Fails the session, because the positions of the messages in memory are invalid, too.
             if next.is_some_and(|next| next <= self.gaps.after()) {

@@ -25,7 +25,7 @@ use crate::relay::log::Log;
 use crate::relay::options::{RelayError, RelayOptions};
 use crate::relay::queues::{OutboxRow, Refusal};
 use crate::relay::refused_messages::RefusedMessage;
-use crate::relay::store::{OutboxDatabase, Page, Store};
+use crate::relay::store::{OutboxDatabase, Page, READ_ONLY, Store};
 use crate::schema;
 use crate::sql::{BoxError, Dialect};
 
@@ -271,7 +271,7 @@ impl Store for PostgresStore {
         }
         // After a switchover only a new connection reaches the primary, whose outbox has the new messages.
         if first.try_get(13)? {
-            return Err("the server has become read-only, as after a switchover".into());
+            return Err(READ_ONLY.into());
         }
         let (snapshot, is_released): (String, bool) = (first.try_get(0)?, first.try_get(1)?);
         // Null if the row has no message.

@@ -9,6 +9,9 @@ use tokio::time::Instant;
 use crate::relay::queues::{OutboxRow, Refusal};
 use crate::sql::BoxError;
 
+/// The error with which a relay leaves a demoted primary.
+pub(crate) const READ_ONLY: &str = "the server has become read-only, as after a switchover";
+
 /// The address of an outbox.
 pub(crate) trait OutboxDatabase: Send + Sync + 'static {
     type Store: Store;
