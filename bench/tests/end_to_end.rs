@@ -33,7 +33,7 @@ fn measure(data: &Path, mode: &str, tls: Option<&str>) -> Option<serde_json::Val
 }
 
 #[test]
-fn each_way_to_pay_gives_figures_and_removes_its_data() {
+fn each_payment_mode_reports_figures_and_removes_its_data() {
     let data = folder();
     for (mode, tls) in [
         ("baseline", None),
@@ -65,7 +65,7 @@ fn a_data_folder_in_memory_is_refused() {
 }
 
 #[test]
-fn another_build_without_figures_is_reported() {
+fn a_comparison_fails_if_the_other_build_prints_no_figures() {
     let data = folder();
     let output = bench(data.path(), &["--against", "/bin/false", "--in-flight", "4"]);
     assert!(!output.status.success());

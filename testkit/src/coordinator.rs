@@ -103,7 +103,7 @@ impl Coordinator for UndecidedCoordinator {
         reject_unimplemented()
     }
 
-    /// Refuses the stream, so that the participant falls back to unary calls.
+    /// Only initiators open this stream; participants register and inquire with unary calls.
     async fn exchange(
         &self,
         _: Request<Streaming<v1::InitiatorCalls>>,

@@ -74,7 +74,7 @@ pub(crate) enum Problem {
     #[error("{bank} failed to open or sum its accounts: {status}")]
     Bank { bank: String, status: Status },
     #[error("cannot measure fdatasync: {0}")]
-    Floor(#[from] std::io::Error),
+    SyncProbe(#[from] std::io::Error),
     #[error(
         "a forced write took {fdatasync_us:.1} us, so it did not reach a disk: no figures; name a folder on a disk with \
          --data"
@@ -82,7 +82,7 @@ pub(crate) enum Problem {
     FsyncTooFast { fdatasync_us: f64 },
     #[error("no payment was made within {duration:?}")]
     NoPayments { duration: Duration },
-    #[error("an empty call failed: {0}")]
+    #[error("the echo RPC failed: {0}")]
     Echo(Status),
     #[error(
         "audit failed, no figures: the balances add up to {found} instead of {expected}; each bank should have {made} \

@@ -68,7 +68,8 @@ pub async fn run(database: &str, address: &str, coordinators: Vec<String>) -> Re
     Ok(())
 }
 
-/// Applies the migrations that the database does not have yet.
+/// Applies the migrations that the database does not have yet. sqlx needs a URL with a single host, and checks the server's certificate
+/// only with `sslmode=verify-full`.
 async fn migrate(database: &str) -> Result<(), BoxError> {
     let mut connection = PgConnection::connect(database).await?;
     let mut sql = connection.begin().await?;

@@ -76,7 +76,7 @@ pub async fn run(
     Ok(participant.serve(listener, pending()).await?)
 }
 
-/// Applies the migrations that the database does not have yet.
+/// Applies the migrations that the database does not have yet. The driver uses TLS only if the URL has `require_ssl=true`.
 async fn migrate(database: &str) -> Result<(), BoxError> {
     let mut sql = Conn::from_url(database).await?;
     // The server's default may be off.

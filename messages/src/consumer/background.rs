@@ -23,7 +23,7 @@ const RETRY_EVERY: Duration = Duration::from_secs(1);
 const CLEAN_UP_EVERY: Duration = Duration::from_secs(3600);
 
 /// Retries blocked keys until the consumer stops.
-pub(super) async fn keep_retrying<D: Database>(work: Arc<Work<D>>) {
+pub(super) async fn run_retry_loop<D: Database>(work: Arc<Work<D>>) {
     let mut keys = JoinSet::new();
     // Separate from `work.database`, whose calls may succeed meanwhile.
     let outage = Arc::new(Outage::new(
@@ -109,7 +109,7 @@ async fn attempt<D: Database>(
 }
 
 /// Deletes expired marks until the consumer stops.
-pub(super) async fn keep_cleaning_up<D: Database>(work: Arc<Work<D>>) {
+pub(super) async fn run_cleanup_loop<D: Database>(work: Arc<Work<D>>) {
     let outage = Outage::new(
         work.inbox.consumer(),
         "cannot delete old inbox marks; retrying every hour",

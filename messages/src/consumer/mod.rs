@@ -23,7 +23,7 @@ use crate::inbox::Inbox;
 use crate::message::Message;
 use crate::sql::BoxError;
 use crate::subscriber::Subscriber;
-use background::{keep_cleaning_up, keep_retrying};
+use background::{run_cleanup_loop, run_retry_loop};
 #[cfg(feature = "sagas")]
 pub(crate) use guard::guard;
 pub use options::ConsumerOptions;
@@ -101,8 +101,8 @@ impl<S: Subscriber, D: Database> Consumer<S, D> {
             Arc::new(move |message| -> BoxFuture<'static, _> { Box::pin(handler.clone()(message)) });
         let work = Arc::new(Work::new(self.inbox, self.database, self.options, handler));
         let mut background = JoinSet::new();
-        background.spawn(keep_retrying(Arc::clone(&work)));
-        background.spawn(keep_cleaning_up(Arc::clone(&work)));
+        background.spawn(run_retry_loop(Arc::clone(&work)));
+        background.spawn(run_cleanup_loop(Arc::clone(&work)));
         let mut reception = ReceiveLoop::new(self.subscriber, Arc::clone(&work));
         let mut receiving = Box::pin(async {
             reception.run().await;

@@ -1,6 +1,6 @@
 //! R6: a leader's failure aborts no fully prepared transaction. Every abort has a cause: a member's No, the initiator's
 //! request, or an expired voting deadline. A deadline justifies an abort if the voting phase had its full time, the leader kept calling the
-//! missing members until the end, and each missing vote is excused (see `silence.rs`). It does not justify one if a member received the
+//! missing members until the end, and each missing vote is excused (see `missing_votes.rs`). It does not justify one if a member received the
 //! call and could have answered, or if the leader ignored a vote that arrived.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,7 +10,7 @@ use unanimo_core::{
     AbortReason, BranchInput, Decision, Members, RequestHash, TransactionId, TransactionPhase, Vote,
 };
 
-use super::silence::Silence;
+use super::missing_votes::MissingVotes;
 use super::{History, Invariant, Verdict};
 use crate::event::Event;
 use crate::message::{CoordinatorRequest, Message, Reply};
@@ -45,14 +45,14 @@ pub(super) struct Takeover {
     runs: BTreeMap<(Node, TransactionId), VotingRun>,
     late: BTreeMap<(Node, TransactionId), Vec<ExpiredDeadline>>,
     asked: BTreeSet<TransactionId>,
-    silence: Silence,
+    missing_votes: MissingVotes,
 }
 
 impl Invariant for Takeover {
     const NAME: &'static str = "R6 takeover adopts";
 
     fn observe(&mut self, history: &History, event: &Event<'_>, now: Time) -> Verdict {
-        self.silence.observe(history, event)?;
+        self.missing_votes.observe(history, event)?;
         if let Some((at, transaction, hash, Reply::Voted(Vote::No { .. }, _))) = event.sent_reply() {
             self.voted_no.insert((at, transaction, hash));
         }
@@ -98,7 +98,10 @@ impl Invariant for Takeover {
                         ..
                     },
             } => {
-                let counts = witness.is_none_or(|witness| self.silence.counts(*at, *to, witness.generation));
+                let counts = witness.is_none_or(|witness| {
+                    self.missing_votes
+                        .accepts_generation(*at, *to, witness.generation)
+                });
                 if let Some(run) = self.runs.get_mut(&(*to, *transaction))
                     && run.collects
                     && run.request_hash == *request_hash
@@ -128,7 +131,7 @@ impl Invariant for Takeover {
                     let late = ExpiredDeadline {
                         request_hash: run.request_hash,
                         has_lasted: now >= run.since + voting,
-                        excused: run.excused(key, now, *attempt, &self.silence),
+                        excused: run.excused(key, now, *attempt, &self.missing_votes),
                     };
                     self.late.entry(key).or_default().push(late);
                 }
@@ -210,12 +213,12 @@ impl VotingRun {
         (node, id): (Node, TransactionId),
         now: Time,
         attempt: Time,
-        silence: &Silence,
+        missing_votes: &MissingVotes,
     ) -> BTreeSet<u8> {
         let excused = |(at, last): (&u8, &Time)| {
             let asked_again = now <= last + attempt;
             let answered = self.counted.contains(at) || self.ignored.contains(at);
-            let silent = !answered && !silence.owes_reply(*at, node, id, self.request_hash);
+            let silent = !answered && !missing_votes.owes_reply(*at, node, id, self.request_hash);
             (asked_again && silent).then_some(*at)
         };
         self.asked.iter().filter_map(excused).collect()

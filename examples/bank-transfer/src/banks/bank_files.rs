@@ -113,7 +113,7 @@ fn read_promises(journal: &Path) -> Result<BTreeMap<TransactionId, Timestamp>, B
         }
         Ok(())
     };
-    // Opens the journal with the participant's options, and closes it immediately.
+    // Opening replays the journal, which is then closed. The name must match the participant's, because it is part of the file names.
     let opened = Journal::open(
         Arc::new(disk),
         Options {

@@ -27,13 +27,13 @@ struct Member {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Silence {
+pub(super) struct MissingVotes {
     members: BTreeMap<u8, Member>,
     /// The applied log index of each coordinator.
     applied: BTreeMap<Node, u64>,
 }
 
-impl Silence {
+impl MissingVotes {
     /// Tracks calls and replies. A member that refuses to repeat its vote for a prepared branch violates the rule immediately.
     pub(super) fn observe(&mut self, history: &History, event: &Event<'_>) -> Verdict {
         match event {
@@ -167,7 +167,7 @@ impl Silence {
     }
 
     /// Whether the leader accepts votes of this generation, given the registrations that it has applied so far (R11).
-    pub(super) fn counts(&self, at: u8, leader: Node, generation: Generation) -> bool {
+    pub(super) fn accepts_generation(&self, at: u8, leader: Node, generation: Generation) -> bool {
         let applied = self.applied.get(&leader).copied().unwrap_or_default();
         let registered = self.members.get(&at).and_then(|member| {
             let known = member.registered.range(..=applied).next_back();
