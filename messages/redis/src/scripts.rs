@@ -6,6 +6,17 @@ use unanimo_messages::broker::Room;
 use crate::entry::{Entry, EntryId, array, entries, text};
 use crate::session::Connection;
 
+/// Precedes each script. `fields` turns a reply of `XINFO`, which alternates names and values, into a table.
+const PRELUDE: &str = r"
+local function fields(list)
+    local of = {}
+    for at = 1, #list, 2 do
+        of[list[at]] = list[at + 1]
+    end
+    return of
+end
+";
+
 /// Takes the next messages, but none while another process has unacknowledged ones, because two processes would handle the messages of a
 /// key out of order. Overdue messages, such as those of a crashed process, come first. Their deadlines may not expire in stream order, so
 /// the script takes no message until all deadlines of the other process have passed.
@@ -83,10 +94,7 @@ if #taken > 0 then
 end
 -- XINFO STREAM would copy two whole messages.
 for _, list in ipairs(redis.call('XINFO', 'GROUPS', stream)) do
-    local of = {}
-    for at = 1, #list, 2 do
-        of[list[at]] = list[at + 1]
-    end
+    local of = fields(list)
     if of['name'] == group then
         return {'nothing', of['last-delivered-id']}
     end
@@ -106,10 +114,7 @@ end
 /// Deletes the consumers of dead processes. Each process has its own consumer.
 const DELETE_DEAD_CONSUMERS: &str = r"
 for _, consumer in ipairs(redis.call('XINFO', 'CONSUMERS', KEYS[1], ARGV[1])) do
-    local of = {}
-    for at = 1, #consumer, 2 do
-        of[consumer[at]] = consumer[at + 1]
-    end
+    local of = fields(consumer)
     if of['pending'] == 0 and of['idle'] > 3600000 then
         redis.call('XGROUP', 'DELCONSUMER', KEYS[1], ARGV[1], of['name'])
     end
@@ -119,13 +124,6 @@ end
 /// Returns a lower bound on the number of messages that were removed before the group read them, and counts them as read, so that each loss
 /// is reported once. Returns 0 if the group has no read counter: before Redis 7, and before its first read.
 const COUNT_LOST: &str = r"
-local function fields(list)
-    local of = {}
-    for at = 1, #list, 2 do
-        of[list[at]] = list[at + 1]
-    end
-    return of
-end
 for _, list in ipairs(redis.call('XINFO', 'GROUPS', KEYS[1])) do
     local group = fields(list)
     if group['name'] == ARGV[1] and group['entries-read'] then
@@ -163,7 +161,7 @@ impl Consumer<'_> {
     fn script(&self, script: &str) -> Cmd {
         let mut command = redis::cmd("EVAL");
         command
-            .arg(script)
+            .arg([PRELUDE, script].concat())
             .arg(1)
             .arg(self.stream)
             .arg(self.group)
