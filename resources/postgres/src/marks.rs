@@ -94,6 +94,16 @@ pub(crate) fn keep(names: &Names, transaction: TransactionId) -> String {
     ))
 }
 
+/// A durability barrier: inserts and deletes a row, so that the commit waits until all earlier commits are on the disk and the synchronous
+/// standbys. The key belongs to this session and to no participant, so the insert waits for no other transaction.
+pub(crate) fn barrier() -> String {
+    let session = "lpad(pg_backend_pid()::text, 32, '0')::uuid";
+    writing(&format!(
+        "insert into {TABLE} select '', {session}, '' where {FORCE_SYNCHRONOUS_COMMIT} is not null; \
+         delete from {TABLE} where participant = '' and transaction = {session}"
+    ))
+}
+
 /// Inserts the mark of a transaction that an operator has committed by hand.
 pub(crate) fn settle(names: &Names, transaction: TransactionId, request: RequestHash) -> String {
     let (participant, request) = (literal(&names.owner()), hex::encode(request.as_bytes()));

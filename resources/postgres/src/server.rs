@@ -142,6 +142,12 @@ impl Server {
         Ok(!found.is_empty())
     }
 
+    /// Waits until all earlier commits and rollbacks are durable. An abort that finds no promise needs this, because an earlier attempt may
+    /// have been interrupted while it waited for the synchronous standbys. A failover would then bring the promise back.
+    pub(crate) async fn flush(&self) -> Result<(), ResourceError> {
+        self.rows(&marks::barrier()).await.map(drop)
+    }
+
     /// All prepared transactions of this participant.
     pub(crate) async fn prepared(&self) -> Result<Vec<PreparedTransaction>, ResourceError> {
         let rows = self.list_prepared(&self.names.prefix()).await?;

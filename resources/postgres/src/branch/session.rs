@@ -8,7 +8,7 @@ use unanimo_participant::{ResourceError, TransactionId};
 use super::settings::{Scope, SessionSettings};
 use crate::connections::driver::{Answer, BoxError, Cause, Driver};
 use crate::connections::echo::Echo;
-use crate::connections::failure::{Failure, is_stale};
+use crate::connections::failure::{Failure, causes, is_stale};
 use crate::connections::pool::Lease;
 use crate::journal::tables;
 use crate::marks::{self, SETTING};
@@ -141,6 +141,10 @@ impl<D: Driver> Session<D> {
 
     /// Converts an error of the service's SQL, and notes whether [`rollback`](Self::rollback) has to close the connection.
     pub(crate) fn failure(&mut self, error: BoxError) -> Failure {
+        let error = match has_failed::<D>(&error) {
+            true => D::take_abort_cause(self.connection()).unwrap_or(error),
+            false => error,
+        };
         self.is_stale |= is_stale::<D>(&*error);
         Failure::of::<D>(error)
     }
@@ -303,10 +307,8 @@ fn is_held<D: Driver>(error: &BoxError) -> bool {
 
 /// Whether the server refuses all statements but a rollback, because an earlier one has failed.
 fn has_failed<D: Driver>(error: &BoxError) -> bool {
-    let Some(Cause::Server { code, .. }) = D::cause(&**error) else {
-        return false;
-    };
-    code == SqlState::IN_FAILED_SQL_TRANSACTION.code()
+    let cause = causes(&**error).find_map(D::cause);
+    matches!(cause, Some(Cause::Server { code, .. }) if code == SqlState::IN_FAILED_SQL_TRANSACTION.code())
 }
 
 fn was_prepared_before<D: Driver>(error: &BoxError) -> bool {

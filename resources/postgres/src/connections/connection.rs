@@ -1,15 +1,19 @@
 //! Connections through `tokio-postgres`.
 
 use std::collections::HashMap;
+use std::future::poll_fn;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::FutureExt as _;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 use tokio_postgres::types::Type;
-use tokio_postgres::{Client, Column, Config, NoTls, Row, SimpleQueryMessage, SimpleQueryRow, Statement};
+use tokio_postgres::{
+    AsyncMessage, Client, Column, Config, NoTls, Row, SimpleQueryMessage, SimpleQueryRow, Statement,
+};
 use tokio_postgres_rustls::MakeRustlsConnect;
 
 /// Maximum prepared statements of a connection. Without a limit, a service that puts values into the text of its SQL would fill the
@@ -19,6 +23,10 @@ const MAX_STATEMENTS: usize = 256;
 /// How long a dropped connection may take to end its session gracefully. Without this limit the driver would keep the socket open until a
 /// pending statement returns, so abandoned sessions would keep their locks, and use up the server's connections.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(100);
+
+/// The server routine that warns of an interrupted wait for the synchronous standbys. The warning has no `SQLSTATE` of its own, and its text
+/// depends on the server's language.
+const STANDBY_WAIT: &str = "SyncRepWaitForLSN";
 
 /// A connection with its prepared statements. Dropping it closes its socket.
 pub(crate) struct Connection {
@@ -42,11 +50,11 @@ impl Connection {
         let (client, running) = match tls {
             None => {
                 let (client, connection) = config.connect(NoTls).await?;
-                (client, connection.boxed())
+                (client, drive(connection).boxed())
             }
             Some(tls) => {
                 let (client, connection) = config.connect(tls.clone()).await?;
-                (client, connection.boxed())
+                (client, drive(connection).boxed())
             }
         };
         let (alive, dropped) = oneshot::channel();
@@ -121,6 +129,31 @@ impl Connection {
     fn statements(&self) -> MutexGuard<'_, HashMap<String, Statement>> {
         self.statements.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// Runs the IO of a connection. Closes it if a commit's wait for the synchronous standbys is cancelled: the server then warns and reports
+/// success, although a failover would lose the commit. The warning precedes the reply, so the caller gets an unknown outcome instead.
+async fn drive(
+    mut connection: tokio_postgres::Connection<
+        impl AsyncRead + AsyncWrite + Unpin,
+        impl AsyncRead + AsyncWrite + Unpin,
+    >,
+) -> Result<(), tokio_postgres::Error> {
+    while let Some(message) = poll_fn(|context| connection.poll_message(context)).await {
+        let AsyncMessage::Notice(notice) = message? else {
+            continue;
+        };
+        let (severity, text) = (notice.severity(), notice.message());
+        if notice.routine() == Some(STANDBY_WAIT) {
+            tracing::warn!(
+                error = text,
+                "commit not confirmed by the synchronous standbys; treating its outcome as unknown: see pg_stat_replication"
+            );
+            break;
+        }
+        tracing::info!(target: "tokio_postgres::connection", "{severity}: {text}");
+    }
+    Ok(())
 }
 
 /// Whether the client knows all types of a statement without a query.

@@ -83,6 +83,12 @@ pub trait Driver: Sized + Send + Sync + 'static {
     /// Called when the connection has opened the SQL transaction of a branch. For drivers that pass the transaction's id to operations.
     fn begun(_connection: &mut Self::Connection, _transaction: TransactionId) {}
 
+    /// The server's error that has aborted the SQL transaction, if the driver knows it. An operation with pipelined statements may return
+    /// the error of a later one, "current transaction is aborted", which does not show whether a retry may succeed.
+    fn take_abort_cause(_connection: &mut Self::Connection) -> Option<BoxError> {
+        None
+    }
+
     /// Whether the driver knows that the SQL transaction has made changes, and that no statement has failed. If it returns false, the
     /// library asks the server, which costs a round trip.
     fn has_written(_connection: &Self::Connection) -> bool {

@@ -79,8 +79,14 @@ fn classify(code: &str) -> ErrorClass {
 /// Whether a migration has changed the result of a cached statement: "cached plan must not change result type". A retry succeeds on a
 /// new connection.
 pub(crate) fn is_stale<D: Driver>(error: &(dyn Error + 'static)) -> bool {
-    let mut causes = successors(Some(error), |&one| one.source());
-    causes.any(|one| D::routine(one) == Some("RevalidateCachedQuery"))
+    causes(error).any(|one| D::routine(one) == Some("RevalidateCachedQuery"))
+}
+
+/// An error, followed by its chain of causes.
+pub(crate) fn causes<'a>(
+    error: &'a (dyn Error + 'static),
+) -> impl Iterator<Item = &'a (dyn Error + 'static)> {
+    successors(Some(error), |&one| one.source())
 }
 
 /// Whether the server refused a statement with this code.

@@ -44,6 +44,16 @@ pub(super) fn split_hosts(config: &Config) -> Vec<Config> {
     singles
 }
 
+/// The first host and its port, for error messages.
+pub(super) fn host_name(config: &Config) -> String {
+    let host = config.get_hosts().first().map(|host| match host {
+        Host::Tcp(name) => name.clone(),
+        Host::Unix(folder) => folder.display().to_string(),
+    });
+    let port = config.get_ports().first().unwrap_or(&5432);
+    format!("{} port {port}", host.unwrap_or_default())
+}
+
 /// Copies all other settings, because a `Config` cannot remove a host.
 fn without_hosts(config: &Config) -> Config {
     let mut copy = Config::new();

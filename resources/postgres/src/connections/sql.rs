@@ -3,9 +3,10 @@
 use std::borrow::Cow;
 use std::future::ready;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use futures::TryStreamExt as _;
-use tokio_postgres::error::DbError;
+use tokio_postgres::error::{DbError, SqlState};
 use tokio_postgres::types::ToSql;
 use tokio_postgres::{Client, Config, Error, Row, SimpleQueryRow, Statement};
 use tokio_postgres_rustls::MakeRustlsConnect;
@@ -15,6 +16,7 @@ use unanimo_participant::TransactionId;
 use super::connection::{Connection, Rows, column};
 use super::connection_string::Trust;
 use super::driver::{Answer, BoxError, Cause, Driver};
+use super::failure::has_code;
 use super::tls::{Tls, TlsError};
 
 /// The SQL transaction in which an operation runs. Its changes are committed with the Unanimo transaction, or not at all.
@@ -29,6 +31,8 @@ pub struct Sql {
     /// The number of statements that may have failed, plus the number of uses of [`client`](Self::client). After a failure the server has
     /// released the branch's lock, so another process of the participant may work on the branch.
     unconfirmed: AtomicUsize,
+    /// See [`Driver::take_abort_cause`].
+    abort_cause: Mutex<Option<Box<DbError>>>,
 }
 
 impl Sql {
@@ -44,7 +48,8 @@ impl Sql {
     /// As [`Client::execute`].
     pub async fn execute(&self, sql: &str, parameters: &[&(dyn ToSql + Sync)]) -> Result<u64, Error> {
         let statement = self.prepare(sql).await?;
-        let done = self.record_result(sql, self.connection.client.execute(&statement, parameters).await);
+        let done = self.connection.client.execute(&statement, parameters).await;
+        let done = self.record_result(sql, done).await;
         // The count of a `select` is the number of rows that it has read.
         if matches!(done, Ok(1..)) && is_write(sql) {
             self.has_written.store(true, Ordering::Relaxed);
@@ -59,7 +64,8 @@ impl Sql {
     /// As [`Client::query`].
     pub async fn query(&self, sql: &str, parameters: &[&(dyn ToSql + Sync)]) -> Rows {
         let statement = self.prepare(sql).await?;
-        self.record_result(sql, self.connection.client.query(&statement, parameters).await)
+        let rows = self.connection.client.query(&statement, parameters).await;
+        self.record_result(sql, rows).await
     }
 
     /// Runs a query that has exactly one row.
@@ -69,10 +75,8 @@ impl Sql {
     /// As [`Client::query_one`].
     pub async fn query_one(&self, sql: &str, parameters: &[&(dyn ToSql + Sync)]) -> Result<Row, Error> {
         let statement = self.prepare(sql).await?;
-        self.record_result(
-            sql,
-            self.connection.client.query_one(&statement, parameters).await,
-        )
+        let row = self.connection.client.query_one(&statement, parameters).await;
+        self.record_result(sql, row).await
     }
 
     /// Runs a query that has one row or none.
@@ -86,15 +90,15 @@ impl Sql {
         parameters: &[&(dyn ToSql + Sync)],
     ) -> Result<Option<Row>, Error> {
         let statement = self.prepare(sql).await?;
-        self.record_result(
-            sql,
-            self.connection.client.query_opt(&statement, parameters).await,
-        )
+        let row = self.connection.client.query_opt(&statement, parameters).await;
+        self.record_result(sql, row).await
     }
 
     /// The connection, for everything else: `COPY`, several statements, savepoints.
     pub fn client(&self) -> &Client {
         self.unconfirmed.fetch_add(1, Ordering::Relaxed);
+        // The caller may roll back to a savepoint, and its own errors are not recorded.
+        *self.abort_cause() = None;
         self.connection.expect_lookup_of_types();
         &self.connection.client
     }
@@ -103,15 +107,35 @@ impl Sql {
     /// the future before that, the server may still execute the statement.
     async fn prepare(&self, sql: &str) -> Result<Statement, Error> {
         self.unconfirmed.fetch_add(1, Ordering::Relaxed);
-        self.connection.prepare_cached(sql).await
+        let prepared = self.connection.prepare_cached(sql).await;
+        if let Err(error) = &prepared {
+            self.record_error(error).await;
+        }
+        prepared
     }
 
-    fn record_result<T>(&self, sql: &str, done: Result<T, Error>) -> Result<T, Error> {
+    async fn record_result<T>(&self, sql: &str, done: Result<T, Error>) -> Result<T, Error> {
         match &done {
             Ok(_) => _ = self.unconfirmed.fetch_sub(1, Ordering::Relaxed),
-            Err(_) => self.connection.forget(sql),
+            Err(error) => {
+                self.connection.forget(sql);
+                self.record_error(error).await;
+            }
         }
         done
+    }
+
+    async fn record_error(&self, error: &Error) {
+        if has_code(error, &SqlState::IN_FAILED_SQL_TRANSACTION) {
+            // A concurrent statement may have the cause in its reply. `try_join!` would drop it unread if this one failed first.
+            tokio::task::yield_now().await;
+        } else if let Some(cause) = error.as_db_error() {
+            *self.abort_cause() = Some(Box::new(cause.clone()));
+        }
+    }
+
+    fn abort_cause(&self) -> MutexGuard<'_, Option<Box<DbError>>> {
+        self.abort_cause.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -148,6 +172,7 @@ impl Driver for TokioPostgres {
             transaction: TransactionId::new(Timestamp::from_unix_ms(0), 0),
             has_written: AtomicBool::new(false),
             unconfirmed: AtomicUsize::new(0),
+            abort_cause: Mutex::default(),
         })
     }
 
@@ -193,6 +218,11 @@ impl Driver for TokioPostgres {
         sql.transaction = transaction;
         sql.has_written = AtomicBool::new(false);
         sql.unconfirmed = AtomicUsize::new(0);
+        sql.abort_cause = Mutex::default();
+    }
+
+    fn take_abort_cause(sql: &mut Sql) -> Option<BoxError> {
+        Some(sql.abort_cause().take()?)
     }
 
     fn has_written(sql: &Sql) -> bool {

@@ -1,4 +1,4 @@
-//! How to reach the server.
+//! The connection settings of the server.
 
 use std::error::Error as _;
 use std::io;
@@ -13,7 +13,7 @@ use tokio_postgres::error::SqlState;
 use unanimo_core::{error_chain, trim_secret};
 
 use super::driver::{BoxError, Cause, Driver};
-use super::hosts::{count_hosts, first_success, split_hosts};
+use super::hosts::{count_hosts, first_success, host_name, split_hosts};
 use super::sql::{Sql, TokioPostgres};
 use crate::names::identifier;
 
@@ -156,7 +156,7 @@ impl Target {
         Ok(sql)
     }
 
-    /// Whether a pooler has refused the option in `config`. `error` covers only the last host, so this tries the hosts one by one.
+    /// Whether a pooler has refused the option in `config`. The error of several hosts is only a text, so this tries them one by one.
     async fn leads_to_pooler(
         &self,
         driver: &TokioPostgres,
@@ -230,17 +230,23 @@ impl Target {
     async fn open<D: Driver>(&self, driver: &D, config: &Config) -> Result<D::Connection, ConnectionError> {
         let config = self.with_password(config).await?;
         let hosts = split_hosts(&config);
-        let attempts = hosts.iter().map(|host| self.open_host(driver, host)).collect();
+        if let [host] = &hosts[..] {
+            return self.open_host(driver, host).await;
+        }
+        let mut attempts = Vec::new();
+        for host in &hosts {
+            attempts.push(async move {
+                let opened = self.open_host(driver, host).await;
+                opened.map_err(|error| format!("{}: {error}", host_name(host)))
+            });
+        }
         let delay = match config.get_target_session_attrs() {
             TargetSessionAttrs::ReadWrite => NEXT_PRIMARY_DELAY,
             _ => connect_timeout(&config),
         };
-        first_success(attempts, delay).await.map_err(|errors| {
-            // A refusal says more than the timeout of another host.
-            let is_refusal = |error: &ConnectionError| !matches!(error, ConnectionError::TimedOut { .. });
-            let error = errors.into_iter().max_by_key(is_refusal);
-            error.unwrap_or_else(|| BoxError::from("the connection string names no host").into())
-        })
+        // Reports every host, because the error of a standby or of a stopped server would hide that of the primary.
+        let connected = first_success(attempts, delay).await;
+        connected.map_err(|errors| BoxError::from(errors.join("; ")).into())
     }
 
     async fn open_host<D: Driver>(

@@ -271,7 +271,9 @@ impl<D: Driver> Database<D> {
             self.server.end_connection(&application).await?;
         }
         self.branches.expect_rollback(transaction);
-        self.server.roll_back(transaction).await?;
+        if !self.server.roll_back(transaction).await? {
+            self.server.flush().await?;
+        }
         self.branches.remove(transaction);
         Ok(())
     }

@@ -21,6 +21,7 @@ use crate::connections::driver::{BoxError, Driver};
 use crate::connections::failure::Failure;
 use crate::connections::sql::TokioPostgres;
 use crate::database::Database;
+use crate::marks;
 use crate::server::{BATCH, TIMEOUT};
 
 /// Holds of a service's customers, which reserve resources before an order. Clones share their connections.
@@ -253,7 +254,9 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
         let ended = with_timeout(async {
             let found = run(&mut session, &hold_table::lock(names, hold)).await?;
             let Some((operation, state)) = read(&found).map_err(Failure::of::<D>)? else {
-                run(&mut session, "commit").await?;
+                // The synchronous standbys may lack an earlier release.
+                let barrier = format!("{}; {}", marks::barrier(), hold_table::before_commit());
+                commit_after_service(&mut session, &barrier).await?;
                 return Ok(true);
             };
             if !may_end(state) {

@@ -305,7 +305,9 @@ impl<R: Reservation<D::Connection>, D: Driver> ResourceManager for Reservations<
             database.server().end_connection(&application).await?;
         }
         database.branches().expect_rollback(transaction);
-        self.end(transaction, End::Cancel).await?;
+        if !self.end(transaction, End::Cancel).await? {
+            database.server().flush().await?;
+        }
         database.branches().remove(transaction);
         Ok(())
     }
@@ -368,6 +370,8 @@ impl<R: Reservation<D::Connection>, D: Driver> ResourceManager for Reservations<
         }
         branches.expect_rollback(transaction);
         server.rows(&end).await?;
+        // A repeated call may have changed no row.
+        server.flush().await?;
         branches.remove(transaction);
         Ok(())
     }

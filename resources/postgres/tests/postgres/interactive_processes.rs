@@ -105,7 +105,7 @@ async fn work_of_a_dead_process_is_aborted_as_retryable() {
     one.kill();
     match transaction.commit(TIMEOUT).await.unwrap() {
         Decision::Abort(reason) => assert!(reason.may_succeed_later(), "{reason}"),
-        Decision::Commit => panic!("the work is lost"),
+        Decision::Commit => panic!("committed although the branch's process was killed"),
     }
     let again = shop.client().begin(TIMEOUT).await.unwrap();
     call(&other, &again, 1).await.unwrap();

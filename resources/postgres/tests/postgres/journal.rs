@@ -10,6 +10,7 @@ use unanimo_participant::shared_journal::{Lookup, Promise, SharedJournal};
 use unanimo_participant::{Bytes, ResourceManager as _, StopReason};
 use unanimo_postgres::PostgresOptions;
 
+use crate::absent_standby::AbsentStandby;
 use crate::cluster::Shop;
 use crate::driver::Postgres;
 use crate::processes::{Process, submit, submit_bytes, wait_for_lock, wait_for_prepared};
@@ -517,15 +518,9 @@ async fn a_process_sends_heartbeats_while_all_connections_for_commits_wait() {
     options.finishing_connections = 1;
     let (_postgres, journal) = start_registered(&options, "127.0.0.1:1").await;
     // Simulates a stalled disk: commits wait for a standby that does not exist.
-    for statement in [
-        "alter system set synchronous_standby_names = 'nobody'",
-        "select pg_reload_conf()",
-    ] {
-        world.client.batch_execute(statement).await.unwrap();
-    }
+    AbsentStandby::require(&world.url).await;
     let committing = Arc::clone(&journal);
-    // Commits in a loop, because the server reloads its configuration asynchronously.
-    let committing = tokio::spawn(async move { while committing.sync().await.is_ok() {} });
+    let committing = tokio::spawn(async move { committing.sync().await });
     let waits = "select exists (select from pg_stat_activity where wait_event = 'SyncRep')";
     world.wait_until(waits).await;
     let state = journal.heartbeat("127.0.0.1:1").await.unwrap();

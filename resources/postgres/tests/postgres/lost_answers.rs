@@ -83,7 +83,7 @@ async fn a_shared_promise_survives_a_lost_reply() {
 }
 
 /// Requests a vote. Returns the redo if it is Yes.
-async fn try_vote(manager: &impl ResourceManager, number: u64, operation: Bytes) -> Option<Bytes> {
+pub(crate) async fn try_vote(manager: &impl ResourceManager, number: u64, operation: Bytes) -> Option<Bytes> {
     let Ok(Preparation::Yes { redo }) = manager.prepare(transaction(number), operation).await else {
         return None;
     };

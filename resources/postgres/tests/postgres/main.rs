@@ -21,6 +21,7 @@ mod tls;
 
 // These modules run only with `tokio-postgres`.
 mod all_rules_reserving;
+mod cancelled_waits;
 mod crashes;
 mod documented;
 mod expired_holds;
@@ -30,6 +31,7 @@ mod hot_rows;
 mod interactive_processes;
 mod journal;
 mod lost_answers;
+mod pipelined_statements;
 mod pooled_processes;
 mod processes;
 mod promises;
@@ -40,6 +42,7 @@ mod silent_servers;
 mod sweeps;
 mod why;
 
+mod absent_standby;
 mod driver;
 mod silent_proxy;
 mod support;

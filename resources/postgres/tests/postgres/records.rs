@@ -12,6 +12,7 @@ use unanimo_participant::shared_journal::{Lookup, Promise, SharedJournal};
 use unanimo_participant::{Bytes, Preparation, ResourceManager};
 use unanimo_postgres::{BoxError, Sql, Vote};
 
+use crate::absent_standby::AbsentStandby;
 use crate::driver::Postgres;
 use crate::support::{Plan, Plans, TIMEOUT, World, connect, fresh_folder, take_seat, transaction};
 
@@ -253,22 +254,13 @@ async fn retries_add_no_sessions_while_a_synchronous_standby_is_down() {
     (options.shares_journal, options.finishing_connections) = (true, 1);
     let postgres = world.start_with(options).await;
     let journal = journal_of(&postgres).await;
-    let require = async |standby: &str| {
-        let set = format!("alter system set synchronous_standby_names = '{standby}'");
-        world.client.batch_execute(&set).await.unwrap();
-        world
-            .client
-            .batch_execute("select pg_reload_conf()")
-            .await
-            .unwrap();
-    };
     let waiting =
         |count: u32| format!("select count(*) = {count} from pg_stat_activity where wait_event = 'SyncRep'");
     let [none, one, two] = [0, 1, 2].map(waiting);
-    require("absent").await;
-    // The server reads the setting some time after the request. Dropping the call discards its connection, as a timeout does.
+    let standby = AbsentStandby::require(&world.url).await;
+    // Dropping the call discards its connection, as a timeout does.
     tokio::select! {
-        () = async { while journal.sync().await.is_ok() {} } => panic!("a commit failed"),
+        synced = journal.sync() => panic!("the commit has not waited: {synced:?}"),
         () = world.wait_until(&one) => {}
     }
     let error = tokio::select! {
@@ -276,7 +268,7 @@ async fn retries_add_no_sessions_while_a_synchronous_standby_is_down() {
         () = world.wait_until(&two) => panic!("the retry has added a session"),
     };
     assert!(error.contains("synchronous standby"), "{error}");
-    require("").await;
+    standby.remove().await;
     world.wait_until(&none).await;
     journal.sync().await.unwrap();
 }

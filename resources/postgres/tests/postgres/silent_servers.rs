@@ -2,6 +2,9 @@
 
 use std::net::TcpListener;
 
+use tokio::net::TcpSocket;
+use unanimo_postgres::Postgres;
+
 use crate::silent_proxy::SilentProxy;
 use crate::support::{World, commit, take_seat, yes};
 
@@ -18,6 +21,24 @@ async fn a_frozen_host_does_not_block_the_next_one() {
     let postgres = world.start_with(options).await;
     commit(&postgres, 1, yes(&postgres, 1, take_seat(1)).await).await;
     assert_eq!(world.taken().await, [1]);
+}
+
+#[tokio::test]
+async fn an_unreachable_host_does_not_hide_the_error_of_another() {
+    let world = World::new("unreachable_host").await;
+    // A socket that is bound but does not listen refuses connections.
+    let down = TcpSocket::new_v4().unwrap();
+    down.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+    let mut options = world.options();
+    let hosts = format!(",{}/misspelled?", down.local_addr().unwrap());
+    options.url = options.url.replace("/postgres?", &hosts);
+    let error = Postgres::connect_with(options).await.err().unwrap().to_string();
+    assert!(error.contains("\"misspelled\" does not exist"), "{error}");
+    let port = down.local_addr().unwrap().port();
+    assert!(
+        error.contains(&format!("127.0.0.1 port {port}: error connecting")),
+        "{error}"
+    );
 }
 
 #[tokio::test]

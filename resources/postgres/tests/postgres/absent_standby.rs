@@ -1,0 +1,67 @@
+//! A synchronous standby that never answers, so that commits wait until they are cancelled.
+
+use std::pin::pin;
+use std::time::Duration;
+
+use tokio::time::{sleep, timeout};
+use tokio_postgres::{Client, NoTls, connect};
+
+pub(crate) struct AbsentStandby(Client);
+
+impl AbsentStandby {
+    /// Returns once the server's commits wait for the standby.
+    pub(crate) async fn require(url: &str) -> Self {
+        let (standby, probe) = (Self(open(url).await), open(url).await);
+        standby.set_names("absent").await;
+        // The setting takes effect asynchronously, so the probe commits until it blocks.
+        let write = "create table standby_probe (); drop table standby_probe";
+        tokio::select! {
+            () = async { while probe.batch_execute(write).await.is_ok() {} } => panic!("a commit failed"),
+            () = standby.select_waiting("pid") => {}
+        }
+        // The reply follows that of the blocked commit. A repeated cancellation may turn it into an error.
+        let _ = standby.cancel_waits(probe.batch_execute("select")).await;
+        standby
+    }
+
+    /// Runs a call, and cancels each of its waits for the standby.
+    pub(crate) async fn cancel_waits<T>(&self, call: impl Future<Output = T>) -> T {
+        let mut call = pin!(call);
+        loop {
+            tokio::select! {
+                result = &mut call => return result,
+                () = self.select_waiting("pg_cancel_backend(pid)") => {}
+            }
+        }
+    }
+
+    /// Lets commits proceed without the standby.
+    pub(crate) async fn remove(self) {
+        self.set_names("").await;
+    }
+
+    async fn set_names(&self, names: &str) {
+        let set = format!("alter system set synchronous_standby_names = '{names}'");
+        for statement in [&set, "select pg_reload_conf()"] {
+            self.0.batch_execute(statement).await.unwrap();
+        }
+    }
+
+    /// Evaluates an expression for the waiting sessions, once there is one.
+    async fn select_waiting(&self, expression: &str) {
+        let query = format!("select {expression} from pg_stat_activity where wait_event = 'SyncRep'");
+        let polling = async {
+            while self.0.execute(&query, &[]).await.unwrap() == 0 {
+                sleep(Duration::from_millis(5)).await;
+            }
+        };
+        let found = timeout(Duration::from_secs(60), polling).await;
+        found.expect("no commit waits for the standby");
+    }
+}
+
+async fn open(url: &str) -> Client {
+    let (client, connection) = connect(url, NoTls).await.unwrap();
+    tokio::spawn(connection);
+    client
+}

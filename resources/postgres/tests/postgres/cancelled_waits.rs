@@ -1,0 +1,91 @@
+//! The server answers a cancelled wait for its synchronous standby with a warning and a success. Neither that call nor its retry, which
+//! finds the work done, may report a result that a failover would undo.
+
+use local_processes::PostgresServer;
+use unanimo_participant::{ResourceError, ResourceManager, Settlement};
+
+use crate::absent_standby::AbsentStandby;
+use crate::holds::{HOUR, id, try_hold};
+use crate::lost_answers::try_vote;
+use crate::reservations::take_lamp;
+use crate::support::{World, commit, fresh_folder, take_seat, transaction, yes};
+
+async fn start() -> (PostgresServer, World) {
+    let server = PostgresServer::start(&fresh_folder(), &[("max_prepared_transactions", "400")]).unwrap();
+    let world = World::at(&server.url("postgres"), "cancelled_waits").await;
+    (server, world)
+}
+
+async fn assert_unconfirmed<T>(
+    standby: &AbsentStandby,
+    name: &str,
+    call: impl AsyncFn() -> Result<T, ResourceError>,
+) {
+    for attempt in 1..=2 {
+        let error = standby.cancel_waits(call()).await.err();
+        assert!(
+            matches!(error, Some(ResourceError::Unavailable { .. })),
+            "{name} {attempt}: {error:?}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_cancelled_wait_for_the_standby_confirms_no_step_of_a_prepared_transaction() {
+    let (_server, world) = start().await;
+    let postgres = world.start().await;
+    let redo = yes(&postgres, 1, take_seat(1)).await;
+    let commit_first = async || postgres.commit(transaction(1), redo.clone()).await;
+    let abort_second = async || postgres.abort(transaction(2), None).await;
+
+    let standby = AbsentStandby::require(&world.url).await;
+    assert_eq!(
+        standby.cancel_waits(try_vote(&postgres, 2, take_seat(2))).await,
+        None
+    );
+    assert_unconfirmed(&standby, "commit", commit_first).await;
+    assert_unconfirmed(&standby, "abort", abort_second).await;
+
+    standby.remove().await;
+    commit_first().await.unwrap();
+    abort_second().await.unwrap();
+    assert_eq!((world.taken().await, world.count_prepared().await), (vec![1], 0));
+}
+
+#[tokio::test]
+async fn a_cancelled_wait_for_the_standby_confirms_no_step_of_a_reservation() {
+    let (_server, world) = start().await;
+    world.add_stock().await;
+    let manager = world.reserving().await;
+    let (holds, hold) = (manager.holds().await.unwrap(), id("basket"));
+    assert!(try_hold(&holds, &hold, "lamp", HOUR).await);
+    let redo = yes(&manager, 1, take_lamp()).await;
+    for number in [2, 3] {
+        yes(&manager, number, take_lamp()).await;
+    }
+    let abort = async |number| manager.abort(transaction(number), None).await;
+    let settle = async || manager.settle(transaction(3), Settlement::Abort).await;
+
+    let standby = AbsentStandby::require(&world.url).await;
+    assert_eq!(
+        standby.cancel_waits(try_vote(&manager, 4, take_lamp())).await,
+        None
+    );
+    assert_unconfirmed(&standby, "commit", async || {
+        manager.commit(transaction(1), redo.clone()).await
+    })
+    .await;
+    assert_unconfirmed(&standby, "abort", async || abort(2).await).await;
+    assert_unconfirmed(&standby, "settle", settle).await;
+    assert_unconfirmed(&standby, "release", async || holds.release(&hold).await).await;
+
+    standby.remove().await;
+    commit(&manager, 1, redo).await;
+    for number in [2, 4] {
+        abort(number).await.unwrap();
+    }
+    settle().await.unwrap();
+    holds.release(&hold).await.unwrap();
+    // One lamp is sold, and the settled one is left to the operator.
+    assert_eq!(world.lamps().await, (18, 1));
+}
