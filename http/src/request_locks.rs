@@ -1,4 +1,4 @@
-//! Serialises requests with the same key within a process. While they wait, they use no database connection, and afterwards they get the
+//! Request coalescing (single flight) per idempotency key, within a process. Duplicates wait without a database connection, and get the
 //! first request's response from memory.
 
 use std::collections::HashMap;
@@ -11,23 +11,23 @@ use crate::response::StoredResponse;
 
 /// A lock for each key with requests in progress.
 #[derive(Default)]
-pub(crate) struct RequestLocks(Mutex<HashMap<KeyId, Key>>);
+pub(crate) struct RequestLocks(Mutex<HashMap<KeyId, LockEntry>>);
 
 /// The committed response of a key, once there is one. The request that is being handled holds the mutex.
-type Outcome = AsyncMutex<Option<Arc<StoredResponse>>>;
+type OutcomeSlot = AsyncMutex<Option<Arc<StoredResponse>>>;
 
 #[derive(Default)]
-struct Key {
+struct LockEntry {
     /// The number of requests that use the outcome.
     requests: usize,
-    outcome: Arc<Outcome>,
+    outcome: Arc<OutcomeSlot>,
 }
 
 /// A request's reference to the lock of its key, and to the outcome that it protects.
 pub(crate) struct RequestLock<'a> {
     locks: &'a RequestLocks,
     id: KeyId,
-    pub(crate) outcome: Arc<Outcome>,
+    pub(crate) outcome: Arc<OutcomeSlot>,
 }
 
 impl RequestLocks {
@@ -42,7 +42,7 @@ impl RequestLocks {
         }
     }
 
-    fn keys(&self) -> MutexGuard<'_, HashMap<KeyId, Key>> {
+    fn keys(&self) -> MutexGuard<'_, HashMap<KeyId, LockEntry>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -177,13 +177,12 @@ impl<D: Database> Store<D> {
 
 /// Ends the transaction of a duplicate request, and returns once the stored response is durable.
 async fn confirm<C: Connection>(mut lease: Lease<C>, request: &Identity) -> Result<(), BoxError> {
-    match lease.connection.dialect() {
-        Dialect::Postgres => roll_back(lease).await,
-        Dialect::MariaDb => {
-            mariadb::confirm(&mut lease.connection, &request.id).await?;
-            lease.give_back();
-        }
+    let sql = &mut lease.connection;
+    match sql.dialect() {
+        Dialect::Postgres => postgres::confirm(sql, &request.id).await?,
+        Dialect::MariaDb => mariadb::confirm(sql, &request.id).await?,
     }
+    lease.give_back();
     Ok(())
 }
 

@@ -45,6 +45,10 @@ const FIND: &str = "select from unanimo_http_responses where id_high = $1 and id
 
 const READ: &str = "select response from unanimo_http_responses where id_high = $1 and id_low = $2";
 
+/// A durability barrier: the row lock is written to the WAL, so its commit waits for all earlier ones. The lock is shared, so duplicate
+/// requests do not wait for each other.
+const CONFIRM: &str = "select from unanimo_http_responses where id_high = $1 and id_low = $2 for key share";
+
 /// Stores a response. Fails if the key has one.
 const STORE: &str = "insert into unanimo_http_responses (id_high, id_low, response) values ($1, $2, $3)";
 
@@ -92,6 +96,12 @@ pub(super) async fn take(
     } else {
         KeyState::Held
     })
+}
+
+/// Ends the transaction of a duplicate request. Waits for the synchronous standbys, because a commit whose wait was interrupted is visible
+/// although a failover would lose it.
+pub(super) async fn confirm(sql: &mut impl Connection, id: &KeyId) -> Result<(), BoxError> {
+    sql.commit_with(CONFIRM, &halves(id)).await
 }
 
 /// Stores a record, and commits.

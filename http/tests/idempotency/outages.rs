@@ -5,6 +5,7 @@ use local_processes::{MariaDbServer, PostgresServer};
 use tokio::task::block_in_place;
 use unanimo_http::Dialect;
 
+use crate::absent_standby::AbsentStandby;
 use crate::network::TcpProxy;
 use crate::servers::folder;
 use crate::session::Service;
@@ -88,4 +89,19 @@ async fn a_request_replaces_a_connection_that_has_become_read_only() {
     assert_eq!(send(&process, order(1, "demote")).await.status, 201);
     assert_eq!(send(&process, order(2, "succeed")).await.status, 201);
     assert_eq!(shop.orders().await, [2, 2]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_response_that_the_synchronous_standby_lacks_is_not_sent() {
+    let server = block_in_place(|| PostgresServer::start(&folder("standby"), &[])).unwrap();
+    let shop = Shop::new(World::at(server.url("postgres"), Dialect::Postgres).await).await;
+    let process = shop.start(long_timeouts());
+    let standby = AbsentStandby::require(&server.url("postgres")).await;
+    for _ in 0..2 {
+        let answer = standby.cancel_waits(send(&process, order(1, "succeed"))).await;
+        assert_eq!(answer.status, 503, "{answer:?}");
+    }
+    standby.remove().await;
+    assert_eq!(send(&process, order(1, "succeed")).await.status, 201);
+    assert_eq!(shop.orders().await, [1, 1]);
 }
