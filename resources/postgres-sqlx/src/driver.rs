@@ -31,8 +31,14 @@ impl Driver for Sqlx {
         if config.get_channel_binding() == ChannelBinding::Require && !is_verified {
             return Err("sqlx does not support channel binding: add sslmode=verify-full, or remove channel_binding=require".into());
         }
-        // The library's own connections ignore the variable, so they would use other tables.
-        if std::env::var("PGOPTIONS").is_ok_and(|options| options.contains("search_path")) {
+        // The library's own connections ignore the variable, so they would use other tables. The server accepts a setting's name in any
+        // case, and with hyphens.
+        let options = std::env::var("PGOPTIONS").unwrap_or_default();
+        if options
+            .to_ascii_lowercase()
+            .replace('-', "_")
+            .contains("search_path")
+        {
             return Err("only some connections would use the search_path in PGOPTIONS: move it to `options` in the connection string".into());
         }
         let mut failure: BoxError = "the connection string names no host".into();
