@@ -87,6 +87,12 @@ impl Record {
         !self.is_over() && (revision == self.revision || survives_messages)
     }
 
+    /// Whether both records run the same step or compensation, with the same input and deadline.
+    pub(super) fn is_same_attempt(&self, other: &Self) -> bool {
+        (self.status, &self.step, self.since, &self.state)
+            == (other.status, &other.step, other.since, &other.state)
+    }
+
     /// The revision for the worker's next change, which makes all earlier commands outdated: an even number of strides.
     pub(super) fn next_command_revision(&self) -> i64 {
         ((self.revision / COMMAND_STRIDE + 2) & !1) * COMMAND_STRIDE

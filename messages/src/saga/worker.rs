@@ -151,6 +151,11 @@ impl<D: Database, S: Serialize + DeserializeOwned + Send + 'static> Worker<D, S>
         }
         let is_retried = attempt.is_err() && !is_late;
         if !is_retried && let Some((sql, current)) = self.open(message).await? {
+            // After lost commits the saga can reach the same revision again with another step or state.
+            if !current.is_same_attempt(&record) {
+                let step = record.step;
+                return Err(format!("the saga has changed during the step {step}, as after a failover; the step's result is discarded").into());
+            }
             return self.conclude(sql, current, attempt, is_late).await;
         }
         if !is_call {

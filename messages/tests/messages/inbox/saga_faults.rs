@@ -612,3 +612,33 @@ async fn a_failed_step_whose_command_is_discarded_during_a_retry_is_not_compensa
     assert_eq!(wait_for(&sagas, "42", Status::Compensated).await, [""; 0]);
     process.abort();
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_result_of_a_call_does_not_finish_another_step_with_the_same_revision() {
+    let shop = Shop::start(World::new(Dialect::Postgres, "saga_diverged").await).await;
+    let (started, released) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
+    let (start, release) = (Arc::clone(&started), Arc::clone(&released));
+    let charge = async move |_: CallKeys, order: &mut Order| -> Result<Progress, BoxError> {
+        start.notify_one();
+        release.notified().await;
+        order.log.push("charge".to_owned());
+        Ok(Progress::Done)
+    };
+    let ship = async |_: CallKeys, order: &mut Order| -> Result<Progress, BoxError> {
+        order.log.push("ship".to_owned());
+        Ok(Progress::Done)
+    };
+    let saga: Checkout = Saga::new("shipments").step(Step::call("charge", charge));
+    let saga = Arc::new(saga.step(Step::call("ship", ship)));
+    let process = shop.run(&saga, "shipments", shop.database(), quick());
+    assert!(shop.begin(&saga, "42").await);
+    started.notified().await;
+    // Stands for a promoted standby on which the saga has taken another path.
+    shop.world.run("update unanimo_sagas set step = 'ship'").await;
+    released.notify_one();
+    assert_eq!(
+        wait_for(&shop.sagas("shipments"), "42", Status::Finished).await,
+        ["ship"]
+    );
+    process.abort();
+}
