@@ -9,6 +9,8 @@ use unanimo_participant::{
     Bytes, Durable, LockHolder, Preparation, ResourceError, ResourceManager, Settlement, TransactionId,
 };
 
+use crate::prepare_calls::PrepareCalls;
+
 /// A call of a resource manager.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Call {
@@ -31,10 +33,6 @@ pub(crate) enum Point {
 pub(crate) struct CrashTrigger {
     armed: Mutex<Option<Point>>,
     gate: Mutex<Option<Arc<Gate>>>,
-    /// Number of started calls of `prepare`.
-    prepares: watch::Sender<usize>,
-    /// Whether calls of `prepare` are dropped.
-    drops_prepares: watch::Sender<bool>,
 }
 
 /// Blocks a call at a point until it is opened.
@@ -80,16 +78,6 @@ impl CrashTrigger {
         *self.gate.lock().unwrap_or_else(PoisonError::into_inner) = gate;
     }
 
-    /// Number of started calls of `prepare`.
-    pub(crate) fn prepares(&self) -> watch::Receiver<usize> {
-        self.prepares.subscribe()
-    }
-
-    /// Drops the running calls of `prepare` and all later ones, as if the participant had stopped.
-    pub(crate) fn drop_prepares(&self) {
-        self.drops_prepares.send_replace(true);
-    }
-
     /// Removes and returns the gate, if it is set at `point`.
     fn take_gate(&self, point: Point) -> Option<Arc<Gate>> {
         let mut gate = self.gate.lock().unwrap_or_else(PoisonError::into_inner);
@@ -115,6 +103,7 @@ impl CrashTrigger {
 pub(crate) struct WatchedManager<M> {
     pub(crate) manager: Arc<M>,
     pub(crate) crash_trigger: Arc<CrashTrigger>,
+    pub(crate) prepares: Arc<PrepareCalls>,
     /// Set when a commit was executed.
     pub(crate) committed: Arc<AtomicBool>,
     pub(crate) crashed: watch::Sender<bool>,
@@ -141,13 +130,10 @@ impl<M: ResourceManager> ResourceManager for WatchedManager<M> {
         operation: Bytes,
     ) -> Result<Preparation, ResourceError> {
         self.pass(Point::Before(Call::Prepare)).await;
-        self.crash_trigger.prepares.send_modify(|prepares| *prepares += 1);
-        let mut drops = self.crash_trigger.drops_prepares.subscribe();
-        let prepared = tokio::select! {
-            biased;
-            _ = drops.wait_for(|drops| *drops) => Err(ResourceError::unavailable("the test has dropped the call")),
-            prepared = self.manager.prepare(transaction, operation) => prepared,
-        };
+        let prepared = self
+            .prepares
+            .run(self.manager.prepare(transaction, operation))
+            .await;
         self.pass(Point::After(Call::Prepare)).await;
         prepared
     }
@@ -170,7 +156,8 @@ impl<M: ResourceManager> ResourceManager for WatchedManager<M> {
 
     async fn commit(&self, transaction: TransactionId, redo: Bytes) -> Result<Durable, ResourceError> {
         self.pass(Point::Before(Call::Commit)).await;
-        let committed = self.manager.commit(transaction, redo).await;
+        let commit = self.manager.commit(transaction, redo);
+        let committed = self.prepares.suspend_blocked_during(commit).await;
         if committed.is_ok() {
             self.committed.store(true, Ordering::SeqCst);
         }

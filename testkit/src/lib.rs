@@ -72,6 +72,7 @@ mod coordinator;
 mod crash_points;
 mod kit;
 mod matrix;
+mod prepare_calls;
 mod rule;
 mod run;
 mod running_service;

@@ -336,10 +336,9 @@ impl<S: Service> Run<S> {
             let prepare = Message::Prepare(other, rival.clone());
             (prepare, Message::Abort(other))
         });
-        let (others, crash_trigger) = (others.collect(), Arc::clone(&self.world.crash_trigger));
         match self
             .ensure_running()?
-            .commit_beside(&Message::Commit(number), others, &crash_trigger)
+            .commit_beside(&Message::Commit(number), others.collect())
         {
             CallResult::Answered(true) => Ok(()),
             CallResult::Answered(false) => Err(format!(

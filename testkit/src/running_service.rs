@@ -23,7 +23,8 @@ use unanimo_proto::{ParticipantAnswer, ParticipantReply, PrepareMessage, v1};
 
 use crate::Service;
 use crate::coordinator::{CLUSTER, InMemoryConnector};
-use crate::crash_points::{CrashTrigger, Gate, WatchedManager};
+use crate::crash_points::{Gate, WatchedManager};
+use crate::prepare_calls::PrepareCalls;
 use crate::world::World;
 
 const NAME: &str = "service";
@@ -83,6 +84,7 @@ pub(crate) struct RunningService<M> {
     runtime: Runtime,
     participant: Participant,
     pub(crate) manager: Arc<M>,
+    prepares: Arc<PrepareCalls>,
     committed: Arc<AtomicBool>,
     crashed: watch::Receiver<bool>,
 }
@@ -94,6 +96,7 @@ impl<M: ResourceManager> RunningService<M> {
         let runtime = built.map_err(|error| format!("cannot create a runtime: {error}"))?;
         let (crash, mut crashed) = watch::channel(false);
         world.storage.set_crash_sender(crash.clone());
+        let prepares = Arc::<PrepareCalls>::default();
         let committed = Arc::<AtomicBool>::default();
         let starting = async {
             let opened = world.service.open(&world.storage).await;
@@ -101,6 +104,7 @@ impl<M: ResourceManager> RunningService<M> {
             let watched = WatchedManager {
                 manager: Arc::clone(&manager),
                 crash_trigger: Arc::clone(&world.crash_trigger),
+                prepares: Arc::clone(&prepares),
                 committed: Arc::clone(&committed),
                 crashed: crash,
             };
@@ -136,6 +140,7 @@ impl<M: ResourceManager> RunningService<M> {
             runtime,
             participant,
             manager,
+            prepares,
             committed,
             crashed,
         }))
@@ -195,11 +200,10 @@ impl<M: ResourceManager> RunningService<M> {
         &mut self,
         commit: &Message,
         others: Vec<(Message, Message)>,
-        crash_trigger: &CrashTrigger,
     ) -> CallResult<bool> {
         let client = || ParticipantClient::new(self.participant.service());
         let all = async {
-            let mut prepares = crash_trigger.prepares();
+            let mut prepares = self.prepares.started();
             let expected = *prepares.borrow() + others.len();
             let mut running = JoinSet::new();
             for (prepare, abort) in others {
@@ -220,7 +224,7 @@ impl<M: ResourceManager> RunningService<M> {
             let in_time = match timeout(CONTENDED_COMMIT_TIMEOUT, &mut committing).await {
                 Ok(answered) => answered.map(|_| true)?,
                 Err(_) => {
-                    crash_trigger.drop_prepares();
+                    self.prepares.cancel();
                     committing.await.map(|_| false)?
                 }
             };

@@ -36,6 +36,13 @@ enum StockFault {
     SavesWhenRead,
     /// Waits for goods on its only connection, which commits need, too.
     OneConnection,
+    /// Like `OneConnection`, but with so many connections that a single lock timeout unblocks the commit.
+    SharedPool,
+    /// No fault. Operations wait like those of `SharedPool`, but commits use none of their connections. A commit is slow enough for the kit
+    /// to suspend the operations.
+    NoFaultSeparatePools,
+    /// No fault. Commits share the pool with operations that are slow, but wait for no lock.
+    NoFaultSlowOperations,
     /// `effects` never returns.
     EffectsHang,
 }
@@ -53,12 +60,22 @@ struct Shop {
     /// The transactions for which `vote` has returned Yes, in the variants that refuse in `vote`.
     promised: Mutex<BTreeSet<TransactionId>>,
     unsaved: Mutex<BTreeMap<TransactionId, u8>>,
-    connection: Semaphore,
+    connections: Semaphore,
 }
 
 const IN_STOCK: u8 = 10;
-/// How long an operation waits for goods that other transactions hold.
-const LOCK_TIMEOUT: Duration = Duration::from_millis(50);
+
+impl StockFault {
+    /// The size of the connection pool, and how long a waiting operation keeps its connection. None without a pool.
+    fn pool(self) -> Option<(usize, Duration)> {
+        match self {
+            Self::OneConnection => Some((1, Duration::from_millis(50))),
+            Self::SharedPool | Self::NoFaultSeparatePools => Some((50, Duration::from_millis(500))),
+            Self::NoFaultSlowOperations => Some((16, Duration::from_millis(150))),
+            _ => None,
+        }
+    }
+}
 
 impl Shop {
     fn sold(&self) -> Result<u8, TableError> {
@@ -69,12 +86,10 @@ impl Shop {
         Ok(self.table.get(&mark(transaction))?.is_some())
     }
 
-    /// Acquires the only connection of the `OneConnection` variant; `None` for the other variants.
+    /// Acquires a connection; `None` for variants without a pool.
     async fn connection(&self) -> Option<SemaphorePermit<'_>> {
-        match self.fault {
-            StockFault::OneConnection => self.connection.acquire().await.ok(),
-            _ => None,
-        }
+        self.fault.pool()?;
+        self.connections.acquire().await.ok()
     }
 
     fn refuses_in_vote(&self) -> bool {
@@ -125,9 +140,10 @@ impl ResourceManager for Shop {
         let wanted = operation[0];
         let is_held = !self.held.lock().unwrap().is_empty();
         if let Some(_connection) = self.connection().await
-            && is_held
+            && let Some((_, wait)) = self.fault.pool()
+            && (is_held || self.fault == StockFault::NoFaultSlowOperations)
         {
-            tokio::time::sleep(LOCK_TIMEOUT).await;
+            tokio::time::sleep(wait).await;
         }
         let mut held = self.held.lock().unwrap();
         let free = IN_STOCK - self.sold().map_err(ResourceError::failed)? - held.values().sum::<u8>();
@@ -165,7 +181,13 @@ impl ResourceManager for Shop {
 
     async fn commit(&self, transaction: TransactionId, redo: Bytes) -> Result<Durable, ResourceError> {
         self.check_redo(transaction, &redo)?;
-        let _connection = self.connection().await;
+        let _connection = match self.fault {
+            StockFault::NoFaultSeparatePools => {
+                tokio::time::sleep(Duration::from_millis(300)).await;
+                None
+            }
+            _ => self.connection().await,
+        };
         if self.fault == StockFault::SavesLater {
             self.held.lock().unwrap().remove(&transaction);
             self.unsaved.lock().unwrap().insert(transaction, redo[0]);
@@ -220,6 +242,10 @@ impl Service for Stock {
     type Manager = Shop;
 
     async fn open(&self, storage: &Storage) -> Result<Shop, OpenError> {
+        if self.fault.pool().is_some() {
+            // The paused clock skips the lock waits, and makes their order independent of the machine's load.
+            tokio::time::pause();
+        }
         Ok(Shop {
             table: storage.table(),
             checkpointer: storage.checkpointer(),
@@ -227,7 +253,7 @@ impl Service for Stock {
             held: Mutex::default(),
             promised: Mutex::default(),
             unsaved: Mutex::default(),
-            connection: Semaphore::new(1),
+            connections: Semaphore::new(self.fault.pool().map_or(0, |(size, _)| size)),
         })
     }
 
@@ -377,6 +403,14 @@ fn commits_blocked_by_pool_exhaustion_are_detected() {
         "one-connection",
         &["commits do not wait for operations"],
     );
+}
+
+#[test]
+fn a_pool_deadlock_that_a_lock_timeout_resolves_is_detected() {
+    let matrix = test(stock(StockFault::SharedPool));
+    assert_eq!(matrix.broken(), ["commits do not wait for operations"]);
+    test(stock(StockFault::NoFaultSeparatePools)).assert_all_passed();
+    test(stock(StockFault::NoFaultSlowOperations)).assert_all_passed();
 }
 
 #[test]

@@ -1,0 +1,89 @@
+//! Counts, suspends and cancels the running calls of `prepare`, to find out whether a commit depends on them.
+
+use std::future::poll_fn;
+use std::pin::pin;
+use std::sync::OnceLock;
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout};
+use unanimo_participant::{Preparation, ResourceError};
+
+/// The calls count as blocked if none of them has been woken for this long, plus the duration of an uncontended call.
+const BLOCKED_AFTER: Duration = Duration::from_millis(100);
+
+#[derive(Debug, Default)]
+pub(crate) struct PrepareCalls {
+    started: watch::Sender<usize>,
+    /// Changes whenever a call is polled.
+    activity: watch::Sender<()>,
+    state: watch::Sender<State>,
+    /// The duration of the first call, which has no rival. Distinguishes slow IO from a wait for a lock.
+    uncontended: OnceLock<Duration>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum State {
+    #[default]
+    Running,
+    /// The calls are not polled, so they keep their connections beyond their lock timeout.
+    Suspended,
+    Cancelled,
+}
+
+impl PrepareCalls {
+    /// Runs a call of `prepare`.
+    pub(crate) async fn run(
+        &self,
+        call: impl Future<Output = Result<Preparation, ResourceError>>,
+    ) -> Result<Preparation, ResourceError> {
+        self.started.send_modify(|started| *started += 1);
+        let (mut call, mut states) = (pin!(call), self.state.subscribe());
+        let began = Instant::now();
+        loop {
+            let state = *states.borrow_and_update();
+            if state == State::Cancelled {
+                return Err(ResourceError::unavailable("the test has dropped the call"));
+            }
+            let polling = poll_fn(|context| {
+                self.activity.send_replace(());
+                call.as_mut().poll(context)
+            });
+            tokio::select! {
+                biased;
+                _ = states.changed() => {}
+                prepared = polling, if state == State::Running => {
+                    self.uncontended.get_or_init(|| began.elapsed());
+                    return prepared;
+                }
+            }
+        }
+    }
+
+    /// The number of started calls.
+    pub(crate) fn started(&self) -> watch::Receiver<usize> {
+        self.started.subscribe()
+    }
+
+    /// Runs `commit`. Once all calls are blocked, suspends them until the commit ends, because their lock timeout would otherwise resolve
+    /// a deadlock with it. Calls that make progress are not suspended: they may briefly hold a mutex that the commit needs.
+    pub(crate) async fn suspend_blocked_during<T>(&self, commit: impl Future<Output = T>) -> T {
+        let (mut commit, mut activity) = (pin!(commit), self.activity.subscribe());
+        let silence = BLOCKED_AFTER + self.uncontended.get().copied().unwrap_or_default();
+        let blocked = async { while timeout(silence, activity.changed()).await.is_ok() {} };
+        tokio::select! {
+            biased;
+            committed = &mut commit => return committed,
+            () = blocked => {}
+        }
+        self.state.send_replace(State::Suspended);
+        let committed = commit.await;
+        self.state.send_replace(State::Running);
+        committed
+    }
+
+    /// Drops the running calls, as if the participant had stopped.
+    pub(crate) fn cancel(&self) {
+        self.state.send_replace(State::Cancelled);
+    }
+}
