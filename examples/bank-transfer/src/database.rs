@@ -187,7 +187,7 @@ impl Database {
         Ok(count(promises).await?.max(reserved).max(held.min(1)))
     }
 
-    /// Reads all tables of the bank.
+    /// Reads the accounts, the ledger and the audits.
     pub(crate) async fn read(&self) -> Result<Tables, DatabaseError> {
         let mut tables = Tables::default();
         for row in &self.query("select account, balance_cents from accounts").await? {

@@ -16,6 +16,8 @@ use super::decision_log;
 pub(crate) const PARTICIPANT: &str = "participant";
 /// The log of promises within a bank's folder. It exists only if the participant has no data folder.
 pub(crate) const PROMISES: &str = "promises";
+/// The log of aborts of unpromised work, which exists beside [`PROMISES`].
+pub(crate) const RELEASES: &str = "releases";
 /// The file of received decisions within a bank's folder.
 pub(crate) const DECISIONS: &str = "decisions";
 
@@ -26,6 +28,8 @@ pub struct BankFiles {
     pub promised: BTreeMap<TransactionId, Timestamp>,
     /// The time at which the bank first received the decision of each transaction.
     pub decided_at: BTreeMap<TransactionId, Timestamp>,
+    /// The time at which a bank without a data folder first rolled back unpromised work of each transaction.
+    pub released_at: BTreeMap<TransactionId, Timestamp>,
 }
 
 /// A bank's files cannot be used as evidence.
@@ -62,7 +66,16 @@ impl BankFiles {
             true => read(promises)?,
             false => read_promises(&folder.join(PARTICIPANT).join("journal"))?,
         };
-        Ok(Self { promised, decided_at })
+        let releases = folder.join(RELEASES);
+        let released_at = match releases.exists() {
+            true => read(releases)?,
+            false => BTreeMap::new(),
+        };
+        Ok(Self {
+            promised,
+            decided_at,
+            released_at,
+        })
     }
 
     /// The branches that this bank promised before any bank received their decision. Later promises are left out, because one process of a
@@ -72,7 +85,11 @@ impl BankFiles {
         banks: impl Iterator<Item = &'a Self> + Clone,
     ) -> BTreeMap<TransactionId, Timestamp> {
         let is_decided = |transaction: &TransactionId, at: &Timestamp| {
-            let mut decisions = banks.clone().filter_map(|bank| bank.decided_at.get(transaction));
+            // An Abort that arrives before the promise is recorded as a release.
+            let logs = banks
+                .clone()
+                .flat_map(|bank| [&bank.decided_at, &bank.released_at]);
+            let mut decisions = logs.filter_map(|log| log.get(transaction));
             decisions.any(|decided_at| decided_at <= at)
         };
         let promised = self.promised.iter();
@@ -92,6 +109,7 @@ impl BankFiles {
         };
         add(&mut self.promised, other.promised);
         add(&mut self.decided_at, other.decided_at);
+        add(&mut self.released_at, other.released_at);
     }
 }
 

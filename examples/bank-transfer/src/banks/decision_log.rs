@@ -20,8 +20,15 @@ use super::promise_log::PromiseLog;
 pub struct DecisionLog<R> {
     inner: R,
     decisions: EventLog,
-    /// The file of promises, if the participant has no data folder.
-    promises: Option<Arc<EventLog>>,
+    /// None if the participant has a data folder.
+    shared: Option<SharedJournalLogs>,
+}
+
+/// The additional files of a participant without a data folder.
+struct SharedJournalLogs {
+    promises: Arc<EventLog>,
+    /// Aborts of unpromised work. They do not end a time in doubt, because another process may have promised the same branch.
+    releases: EventLog,
 }
 
 impl<R> DecisionLog<R> {
@@ -30,19 +37,22 @@ impl<R> DecisionLog<R> {
         Ok(Self {
             inner,
             decisions: EventLog::open(file)?,
-            promises: None,
+            shared: None,
         })
     }
 
-    /// Also records the promises, in this file.
-    pub(crate) fn with_promises(self, file: &Path) -> io::Result<Self> {
-        let promises = Some(Arc::new(EventLog::open(file)?));
-        Ok(Self { promises, ..self })
+    /// Also records promises and aborts of unpromised work, in these files.
+    pub(crate) fn with_shared_journal(self, promises: &Path, releases: &Path) -> io::Result<Self> {
+        let shared = Some(SharedJournalLogs {
+            promises: Arc::new(EventLog::open(promises)?),
+            releases: EventLog::open(releases)?,
+        });
+        Ok(Self { shared, ..self })
     }
 
-    fn record_decision(&self, transaction: TransactionId) {
+    fn record(log: &EventLog, transaction: TransactionId) {
         let line = format!("{} {transaction}", SystemClock.now().unix_ms());
-        if let Err(error) = self.decisions.append(&line) {
+        if let Err(error) = log.append(&line) {
             // Without this line the branch counts as in doubt until the end of the run.
             tracing::error!(%transaction, %error, "cannot record the time of the decision");
         }
@@ -76,7 +86,7 @@ impl<R: ResourceManager> ResourceManager for DecisionLog<R> {
     }
 
     async fn commit(&self, transaction: TransactionId, redo: Bytes) -> Result<Durable, ResourceError> {
-        self.record_decision(transaction);
+        Self::record(&self.decisions, transaction);
         self.inner.commit(transaction, redo).await
     }
 
@@ -85,9 +95,12 @@ impl<R: ResourceManager> ResourceManager for DecisionLog<R> {
     }
 
     async fn abort(&self, transaction: TransactionId, redo: Option<Bytes>) -> Result<(), ResourceError> {
-        // An abort without a redo releases work that was never promised, and a retried Prepare may still promise the branch.
-        if redo.is_some() {
-            self.record_decision(transaction);
+        match (&redo, &self.shared) {
+            // The work was never promised, and a retried Prepare may still promise the branch.
+            (None, _) => {}
+            // A promise in a shared journal has an empty redo.
+            (Some(redo), Some(shared)) if !redo.is_empty() => Self::record(&shared.releases, transaction),
+            (Some(_), _) => Self::record(&self.decisions, transaction),
         }
         self.inner.abort(transaction, redo).await
     }
@@ -113,7 +126,8 @@ impl<R: ResourceManager> ResourceManager for DecisionLog<R> {
     }
 
     fn shared_journal(&self) -> Option<Arc<dyn SharedJournal>> {
-        let (inner, promises) = (self.inner.shared_journal()?, self.promises.clone()?);
+        let inner = self.inner.shared_journal()?;
+        let promises = Arc::clone(&self.shared.as_ref()?.promises);
         Some(Arc::new(PromiseLog { inner, promises }))
     }
 }
@@ -172,6 +186,20 @@ mod tests {
         async fn restore(&self, _: TransactionId, _: Bytes) -> Result<(), ResourceError> {
             Ok(())
         }
+    }
+
+    #[tokio::test]
+    async fn releasing_unpromised_work_is_no_decision_with_a_shared_journal() {
+        let folder = tempfile::tempdir().unwrap();
+        let [decisions, promises, releases] =
+            ["decisions", "promises", "releases"].map(|name| folder.path().join(name));
+        let [released, aborted] = [1, 2].map(|at| TransactionId::new(Timestamp::from_unix_ms(at), 0));
+        let log = DecisionLog::new(NullManager, &decisions).unwrap();
+        let log = log.with_shared_journal(&promises, &releases).unwrap();
+        log.abort(released, Some(Bytes::from("redo"))).await.unwrap();
+        log.abort(aborted, Some(Bytes::new())).await.unwrap();
+        let recorded = [decisions, releases].map(|file| Vec::from_iter(read(&file).unwrap().into_keys()));
+        assert_eq!(recorded, [[aborted], [released]]);
     }
 
     #[tokio::test]
