@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use unanimo_messages::broker::Start;
 
-/// How to reach NATS, and how to use it.
+/// Connection, publisher and subscriber options for NATS.
 #[derive(Clone)]
 pub struct NatsOptions {
     /// `tls://user:password@host:port`, or `tls://token@host:port`; several servers of a cluster are separated by commas. The server's
@@ -26,7 +26,7 @@ pub struct NatsOptions {
     /// Where a subscription starts if it is new to the server and the stream already has messages. Default none: the
     /// subscription is refused.
     pub start: Option<Start>,
-    /// Maximum unacknowledged deliveries. Default 256. NATS sends them without a limit of bytes: lower the number for large messages.
+    /// Maximum unacknowledged deliveries. Default 256. The prefetch has no byte limit: lower the number for large messages.
     pub prefetch: usize,
     /// Time until the unacknowledged messages of a dead process are redelivered. Default 5 s; clamped to between 1 s and a year.
     pub redeliver_after: Duration,

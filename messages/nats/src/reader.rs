@@ -133,6 +133,7 @@ impl Reader {
         }
         // Watches for denied pull requests and acknowledgements here, because the calls that send them get no reply from the server.
         let mut failed = pin!(connection.until_failure(&[".API.CONSUMER.MSG.NEXT", "$JS.ACK"]));
+        let mut requested_at = Instant::now();
         let mut messages = request(&connection, &consumer).await?;
         let (mut order, mut last_received) = (Order::default(), Instant::now());
         loop {
@@ -169,11 +170,12 @@ impl Reader {
                     }
                 }
                 (Some(StatusCode::IDLE_HEARTBEAT), _) => {}
+                // A standby may take over unacknowledged messages `RETRY_AFTER` after the expiry, so a later renewal needs a new lease.
+                (Some(StatusCode::TIMEOUT), _) if requested_at.elapsed() > EXPIRES + RETRY_AFTER => {
+                    return Ok(PullOutcome::Lost);
+                }
                 (Some(StatusCode::TIMEOUT), _) => {
-                    // Another process may have taken over since the request expired.
-                    if current_info(&connection, &consumer).await?.num_waiting > 0 {
-                        return Ok(PullOutcome::OtherReader);
-                    }
+                    requested_at = Instant::now();
                     messages = request(&connection, &consumer).await?;
                 }
                 (Some(_), Some("Exceeded MaxWaiting")) => return Ok(PullOutcome::OtherReader),
@@ -211,7 +213,8 @@ impl Reader {
         connection: &Connection,
         consumer: &PullConsumer,
     ) -> Result<bool, Failure> {
-        let info = current_info(connection, consumer).await?;
+        let info = connection.run(".API.CONSUMER.INFO", consumer.get_info()).await?;
+        let info = info.map_err(|error| failure(&error))?;
         let held = self.source.held.all().into_iter();
         let received = held.filter(|(_, delivery)| delivery.epoch == self.epoch).count();
         Ok(info.num_ack_pending <= received)
@@ -252,11 +255,6 @@ impl Reader {
             let _ = self.deliveries.send(Ok(delivery)).await;
         }
     }
-}
-
-async fn current_info(connection: &Connection, consumer: &PullConsumer) -> Result<Info, Failure> {
-    let info = connection.run(".API.CONSUMER.INFO", consumer.get_info()).await?;
-    info.map_err(|error| failure(&error))
 }
 
 /// Requests messages. Dropping the result ends the request.

@@ -4,6 +4,9 @@ use std::time::Duration;
 
 use async_nats::jetstream::stream::Config;
 use futures::{FutureExt as _, StreamExt as _};
+use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, copy};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 use unanimo_messages::Subscriber as _;
 use unanimo_messages_nats::{NatsPublisher, NatsSubscriber};
@@ -71,7 +74,7 @@ async fn nothing_confirmed_is_lost_or_out_of_order_when_connections_are_cut() {
 async fn a_second_process_stands_by_without_a_pull_request() {
     log::start();
     let (url, topic) = (SERVER.url(), "standby");
-    create_stream(&url, topic, Config::default()).await;
+    let stream = create_stream(&url, topic, Config::default()).await;
     let mut first = NatsSubscriber::new(options(&url), topic, "billing");
     publish(&NatsPublisher::new(options(&url)), &message(topic, "a", 0)).await;
     promises::settle(0, &mut first).await;
@@ -81,6 +84,26 @@ async fn a_second_process_stands_by_without_a_pull_request() {
         .await
         .unwrap();
     let subject = "$JS.API.CONSUMER.MSG.NEXT.standby.billing";
+    // A single long request replaces the first reader, whose renewals would count as requests of the second process.
+    drop(first);
+    let wait_for_requests = async |count| {
+        let has_count = async || {
+            stream
+                .consumer_info("billing")
+                .await
+                .is_ok_and(|info| info.num_waiting == count)
+        };
+        while !has_count().await {
+            sleep(Duration::from_millis(20)).await;
+        }
+    };
+    timeout(TIMEOUT, wait_for_requests(0)).await.unwrap();
+    let _inbox = client.subscribe("first-reader").await.unwrap();
+    client
+        .publish_with_reply(subject, "first-reader", "1".into())
+        .await
+        .unwrap();
+    timeout(TIMEOUT, wait_for_requests(1)).await.unwrap();
     let mut requests = client.subscribe(subject).await.unwrap();
     // The reply to a request shows that the server has processed all earlier commands of this client.
     let round_trip = async || client.request("$JS.API.INFO", "".into()).await.is_ok();
@@ -94,4 +117,44 @@ async fn a_second_process_stands_by_without_a_pull_request() {
     timeout(TIMEOUT, standing_by).await.unwrap();
     while !round_trip().await {}
     assert!(requests.next().now_or_never().is_none());
+}
+
+/// Forwards a connection, and makes its pull requests expire after a second. Reports the verb of each request to the consumer API.
+async fn shorten_pulls(mut client: TcpStream, verbs: mpsc::UnboundedSender<String>) {
+    let mut server = TcpStream::connect(SERVER.address()).await.unwrap();
+    let ((requests, mut to_client), (mut replies, mut to_server)) = (client.split(), server.split());
+    let forwarding = async {
+        let mut lines = BufReader::new(requests).lines();
+        while let Some(line) = lines.next_line().await? {
+            if let Some((_, subject)) = line.split_once("$JS.API.CONSUMER.") {
+                let _ = verbs.send(subject.split('.').next().unwrap().to_owned());
+            }
+            // The spaces keep the payload's length.
+            let line = line
+                .replace("expires\":30", "expires\": 1")
+                .replace("heartbeat\":50", "heartbeat\": 4");
+            to_server.write_all(format!("{line}\r\n").as_bytes()).await?;
+        }
+        Ok(())
+    };
+    let _ = tokio::try_join!(forwarding, copy(&mut replies, &mut to_client));
+}
+
+/// While the reader waited for the reply to another request, a standby could take over beside it.
+#[tokio::test]
+async fn a_pull_request_is_renewed_without_a_round_trip() {
+    let topic = "renewal";
+    create_stream(&SERVER.url(), topic, Config::default()).await;
+    let proxy = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let proxied = options(&format!("nats://{}", proxy.local_addr().unwrap()));
+    let (sender, mut verbs) = mpsc::unbounded_channel();
+    tokio::spawn(async move {
+        while let Ok((client, _)) = proxy.accept().await {
+            tokio::spawn(shorten_pulls(client, sender.clone()));
+        }
+    });
+    let _subscriber = NatsSubscriber::new(proxied, topic, "billing");
+    let mut is_pull = async || verbs.recv().await.unwrap() == "MSG";
+    let two_in_a_row = async { while !(is_pull().await && is_pull().await) {} };
+    timeout(TIMEOUT, two_in_a_row).await.unwrap();
 }
