@@ -5,10 +5,15 @@
 
 use std::ops::Deref;
 use std::sync::Arc;
+use std::time::Duration;
 
 use lapin::Consumer;
 use lapin::protocol::constants::REPLY_SUCCESS;
 use tokio::runtime::Handle;
+use tokio::time::timeout;
+
+/// Timeout of the reply to a close. The client stops its heartbeat when it begins to close, so it would wait forever for a frozen server.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(crate) struct Connection {
     connection: Arc<lapin::Connection>,
@@ -31,12 +36,12 @@ impl Connection {
         self.consumer = Some(consumer);
     }
 
-    /// Closes the connection, and waits for the server's reply.
+    /// Closes the connection, and waits up to [`CLOSE_TIMEOUT`] for the server's reply.
     pub(crate) fn close(&self) -> impl Future<Output = ()> + use<> {
         let (connection, consumer) = (Arc::clone(&self.connection), self.consumer.clone());
         async move {
             // Fails if the connection is already closed or lost.
-            let _ = connection.close(REPLY_SUCCESS, "OK".into()).await;
+            let _ = timeout(CLOSE_TIMEOUT, connection.close(REPLY_SUCCESS, "OK".into())).await;
             drop(consumer);
         }
     }

@@ -4,7 +4,7 @@ use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// How to reach RabbitMQ, and how to use it.
+/// Connection, publisher and subscriber options for RabbitMQ.
 #[derive(Clone)]
 pub struct RabbitMqOptions {
     /// `amqps://user:password@host:port/virtual-host`. The server's certificate has to be from a CA that the operating system trusts, or
@@ -17,7 +17,7 @@ pub struct RabbitMqOptions {
     pub exchange: String,
     /// How long a message may wait for its confirm. Default 30 s.
     pub confirm_timeout: Duration,
-    /// Maximum unacknowledged deliveries. Default 256. RabbitMQ sends them without a limit of bytes: lower the number for large messages.
+    /// Maximum unacknowledged deliveries. Default 256. The prefetch has no byte limit: lower the number for large messages.
     pub prefetch: u16,
 }
 

@@ -13,6 +13,8 @@ use crate::support::{TIMEOUT, message, number, receive};
 /// The class and method ids of `basic.consume` and of its reply.
 const BASIC_CONSUME: [u8; 4] = [0, 60, 0, 20];
 const BASIC_CONSUME_OK: [u8; 4] = [0, 60, 0, 21];
+/// The class and method ids of `connection.close`, and the reply code for success.
+const CONNECTION_CLOSE: [u8; 6] = [0, 10, 0, 50, 0, 200];
 
 #[tokio::test]
 async fn the_next_active_consumer_begins_with_the_unacknowledged_messages() {
@@ -81,4 +83,29 @@ async fn a_subscriber_that_is_dropped_while_it_subscribes_leaves_no_consumer() {
     };
     let closed = timeout(TIMEOUT, async { tokio::join!(forwarding, subscribing) });
     closed.await.expect("the connection is still open");
+}
+
+#[tokio::test]
+async fn closing_does_not_wait_forever_for_a_frozen_server() {
+    let server = SERVER.read().await;
+    Admin::connect(&server).await.declare("unanswered", &[]).await;
+    publisher(&server)
+        .publish(&message("unanswered", "a", 0))
+        .await
+        .unwrap();
+    let proxy = Proxy::bind(&server).await;
+    let forwarding = proxy.forward(async |chunk| {
+        if find(chunk, &CONNECTION_CLOSE).is_some() {
+            std::future::pending::<()>().await;
+        }
+    });
+    let closing = async {
+        let mut subscriber = RabbitMqSubscriber::new(proxy.options.clone(), "unanswered").unwrap();
+        let _delivery = receive(&mut subscriber).await;
+        timeout(TIMEOUT, subscriber.close()).await.unwrap();
+    };
+    tokio::select! {
+        () = forwarding => panic!("the connection ended before the close"),
+        () = closing => {}
+    }
 }

@@ -31,7 +31,8 @@ pub(crate) static SERVER: LazyLock<RwLock<RabbitMqServer>> = LazyLock::new(|| {
 pub(crate) const MAX_MESSAGE: usize = 1_000_000;
 
 pub(crate) fn options(server: &RabbitMqServer) -> RabbitMqOptions {
-    RabbitMqOptions::new(server.url())
+    // Long enough for a disk that stalls.
+    RabbitMqOptions::new(format!("{}?connection_timeout=60000", server.url()))
 }
 
 pub(crate) fn publisher(server: &RabbitMqServer) -> RabbitMqPublisher {
