@@ -19,7 +19,9 @@ use unanimo_messages::broker::{Failure, error_chain};
 
 use crate::client::connect;
 use crate::failure::{check_topic, connect_failure, is_lost, is_rebalance, no_topic, topic_failure};
-use crate::offsets::{assigned, check_subscription, commit_offsets, has_leader, metadata, reset_offsets};
+use crate::offsets::{
+    assigned, cached_metadata, check_subscription, commit_offsets, has_leader, metadata, reset_offsets,
+};
 use crate::progress::{Position, Progress};
 use crate::source::Source;
 use crate::stored_offsets::StoredOffsets;
@@ -223,9 +225,7 @@ impl<'a> Member<'a> {
     /// would keep its stale positions and assignment.
     async fn check_metadata(&self) -> Result<(), Failure> {
         let topic = &self.source.topic;
-        let cached = self.consumer.fetch_metadata(None).await;
-        let cached = cached.map_err(|error| topic_failure(&error, topic))?;
-        let Some(current) = cached.topics.iter().find(|cached| cached.name == *topic) else {
+        let Some(current) = cached_metadata(&self.consumer, topic).await? else {
             return Ok(());
         };
         // Zeros stand for a reply without an id.

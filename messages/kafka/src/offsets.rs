@@ -28,6 +28,13 @@ pub(crate) async fn metadata(consumer: &Consumer, topic: &str) -> Result<TopicIn
     found.ok_or_else(|| no_topic(topic))
 }
 
+/// Like [`metadata`], but never asks a broker. None if the cache lacks the topic.
+pub(crate) async fn cached_metadata(consumer: &Consumer, topic: &str) -> Result<Option<TopicInfo>, Failure> {
+    let cached = consumer.fetch_metadata(None).await;
+    let cached = cached.map_err(|error| topic_failure(&error, topic))?;
+    Ok(cached.topics.into_iter().find(|cached| cached.name == topic))
+}
+
 /// The partitions of a topic.
 async fn partitions(consumer: &Consumer, topic: &str) -> Result<Vec<i32>, Failure> {
     Ok(metadata(consumer, topic).await?.partitions.into_keys().collect())
@@ -35,11 +42,9 @@ async fn partitions(consumer: &Consumer, topic: &str) -> Result<Vec<i32>, Failur
 
 /// Whether a broker serves the partition, according to the cached metadata.
 pub(crate) async fn has_leader(consumer: &Consumer, topic: &str, partition: i32) -> Result<bool, Failure> {
-    let found = metadata(consumer, topic).await?;
-    Ok(found
-        .partitions
-        .get(&partition)
-        .is_some_and(|found| found.leader >= 0))
+    let cached = cached_metadata(consumer, topic).await?;
+    let leader = cached.and_then(|cached| Some(cached.partitions.get(&partition)?.leader));
+    Ok(leader.is_some_and(|leader| leader >= 0))
 }
 
 /// The partitions that are assigned to this member.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use unanimo_messages::broker::{Start, is_local};
 
-/// How to reach Kafka, and how to use it.
+/// Connection, publisher and subscriber options for Kafka.
 #[derive(Clone, Debug)]
 pub struct KafkaOptions {
     /// Some of the brokers, as `host:port`, separated by commas. The client learns the others from them.
