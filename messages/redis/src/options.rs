@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use unanimo_messages::broker::Start;
 
-/// How to reach Redis, and how to use it.
+/// Connection, publisher and subscriber options for Redis.
 #[derive(Clone)]
 pub struct RedisOptions {
     /// `rediss://user:password@host:port/database`, whose server certificate is checked. `redis:` is plain text.

@@ -129,7 +129,8 @@ fn connect_failure(error: &RedisError, address: &str) -> Failure {
         Some("WRONGPASS" | "NOAUTH") => Failure::Refused(format!(
             "Redis at {address} refuses the user: check the name and the password"
         )),
-        Some("DENIED") => Failure::Refused(format!(
+        // The client replaces the code `DENIED` if it is the reply to `SELECT`.
+        _ if says("protected mode") => Failure::Refused(format!(
             "Redis at {address} is in protected mode, and refuses other hosts: give it a password"
         )),
         Some("ERR") if says("max number of clients") => Failure::Unavailable(format!(

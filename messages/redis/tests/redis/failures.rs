@@ -74,7 +74,6 @@ async fn a_message_above_the_query_buffer_limit_is_refused() {
 async fn protected_mode_is_reported() {
     let server = RedisServer::start(&fresh_folder(), &[("protected-mode", "yes")]).unwrap();
     let proxy = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let publisher = RedisPublisher::new(options(&format!("redis://{}", proxy.local_addr().unwrap())));
     let forward = async {
         loop {
             let (mut near, _) = proxy.accept().await.unwrap();
@@ -87,9 +86,15 @@ async fn protected_mode_is_reported() {
             let _ = copy(&mut far, &mut near).await;
         }
     };
-    let sent = message("orders", "a", 1);
+    let publishing = async {
+        for database in [0, 1] {
+            let url = format!("redis://{}/{database}", proxy.local_addr().unwrap());
+            let refused = refusal(&RedisPublisher::new(options(&url)), &message("orders", "a", 1)).await;
+            assert_failure(refused, (false, "give it a password"));
+        }
+    };
     tokio::select! {
-        refused = refusal(&publisher, &sent) => assert_failure(refused, (false, "protected mode")),
+        () = publishing => {}
         () = forward => {}
     }
 }
