@@ -84,7 +84,11 @@ impl Nodes {
     }
 
     fn start_node(&mut self, index: usize) {
-        assert!(self.processes[index].is_none(), "node {index} is already running");
+        assert!(
+            self.processes[index].is_none(),
+            "node {} is already running",
+            index + 1
+        );
         let mut text = format!(
             "cluster = \"test\"\nnode = {}\nlisten = \"{}\"\ndata = \"{}\"\n",
             index + 1,
@@ -407,7 +411,7 @@ async fn a_leader_whose_disk_fails_is_replaced_and_rejoins() {
         assert_eq!(nodes.outcome(failed, transaction).await, Some(Decision::Commit));
     }
     let caught_up = nodes.status(other).await.applied_index;
-    eventually("the node follows", async || {
+    eventually("the follower has caught up", async || {
         (nodes.poll_status(failed).await?.applied_index >= caught_up).then_some(())
     })
     .await;
@@ -427,7 +431,7 @@ async fn replicate_while_logging_to(log_sink: LogSink) {
     nodes.commit(leader, &a).await;
     nodes.start_node(back);
     let caught_up = nodes.status(leader).await.applied_index;
-    eventually("the node follows", async || {
+    eventually("the follower has caught up", async || {
         (nodes.poll_status(back).await?.applied_index >= caught_up).then_some(())
     })
     .await;
@@ -460,7 +464,7 @@ struct PanickingClock(AtomicBool);
 
 impl Clock for PanickingClock {
     fn now(&self) -> Timestamp {
-        assert!(!self.0.load(Ordering::Relaxed), "planted in the clock");
+        assert!(!self.0.load(Ordering::Relaxed), "injected clock panic");
         SystemClock.now()
     }
 }
@@ -488,7 +492,7 @@ async fn a_node_exits_with_the_reason_when_a_task_panics() {
     let ended = tokio::time::timeout(TIMEOUT, running).await.unwrap().unwrap();
     let error = ended.unwrap_err();
     assert!(matches!(error, RunError::Panicked(_)), "{error:?}");
-    for expected_text in ["planted in the clock", "Start it again"] {
+    for expected_text in ["injected clock panic", "Start it again"] {
         assert!(
             error.to_string().contains(expected_text),
             "{expected_text}: {error}"

@@ -47,7 +47,7 @@ impl JournalState {
                 below,
                 ..
             } => {
-                // A Closed record adds information only at the start of a truncated journal. Elsewhere it repeats earlier records.
+                // Generation and identity are new only at the start of a truncated journal. Elsewhere they repeat earlier records.
                 if self.generation == Generation::default() {
                     self.identity = *identity;
                 }

@@ -1,5 +1,5 @@
-//! The `unanimo-messages` command: a standalone relay, and operators' commands for dead letters and refused messages. `unanimo relay` and
-//! `unanimo messages` start it.
+//! The `unanimo-messages` command: a standalone relay, and operators' commands for dead letters, refused messages and sagas.
+//! `unanimo relay` and `unanimo messages` start it.
 
 mod broker;
 mod database;

@@ -12,7 +12,7 @@ use crate::key_file::KeyFile;
 /// SQS's maximum visibility timeout.
 const MAX_SECONDS: u64 = 12 * 60 * 60;
 
-/// How to reach SQS, and how to use it.
+/// Connection, publisher and subscriber options for SQS.
 #[derive(Clone)]
 pub struct SqsOptions {
     /// The application's SQS client, which determines the region of the queues and renews its own credentials.

@@ -1,4 +1,4 @@
-//! The tables of the marks: one for each day, reused cyclically.
+//! A ring of daily tables for deduplication marks.
 //!
 //! Old marks are deleted by truncating the table of a day, which needs no scan, and does not block the marks of recent messages. On MariaDB
 //! the partitions of a single table would share a lock. The set of tables is fixed, so a late clean-up does no harm.
@@ -55,8 +55,8 @@ pub(super) fn expired(dialect: Dialect, today: i64, window: i64) -> impl Iterato
         .map(|(_, table)| table)
 }
 
-/// The days whose marks are needed. The two extra days at each end are for clocks that differ by a day, and for messages of yesterday and
-/// tomorrow, whose only mark is under their own day.
+/// The days whose marks are needed. Each end has two days of margin: one for clock skew, and one because a message dated within a day of
+/// today is marked only in the table of its date.
 fn in_use(today: i64, window: i64) -> impl Iterator<Item = i64> {
     today - window - 2..=today + PERIOD + 2
 }

@@ -107,7 +107,7 @@ const DELETE_RELEASED: &str = "delete from unanimo_outbox_refused where is_relea
 /// Builds a query for at most `$2` of `rows`, without the topics in `$1`. The payloads before the last row total at most `$3` bytes.
 ///
 /// Returns a row even if there is no message, because each row also contains the snapshot, whether an operator has released a stopped
-/// key, the number of messages before the limit of bytes is applied, the table's OID, and whether the server is read-only.
+/// key, the number of messages before the byte limit is applied, the table's OID, and whether the server is read-only.
 ///
 /// `offset 0` forces one index look-up per row. An anti join planned for an empty table would compare each row with all stopped keys.
 fn read(rows: &str, order: &str) -> String {

@@ -115,7 +115,7 @@ pub(crate) struct Registrar {
     pub(crate) identity: IdentityHeader,
     pub(crate) options: Arc<ParticipantOptions>,
     pub(crate) generation: Generation,
-    /// The end of the journal when this generation started: see [`Reach`](unanimo_core::Reach).
+    /// The end of the journal before the first unconfirmed generation: see [`Reach`](unanimo_core::Reach).
     pub(crate) reach: Position,
     pub(crate) store: Arc<Store>,
     pub(crate) ended: Arc<EndedTransactions>,

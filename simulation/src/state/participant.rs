@@ -18,9 +18,9 @@ use crate::schedule::Knobs;
 #[derive(Debug, Default)]
 pub(crate) struct Participant {
     pub(crate) disks: Disks,
-    /// Whether the journal record of this start is durable. Until then the participant refuses calls.
+    /// Whether this generation's Started record is durable. Until then the participant refuses calls.
     pub(crate) is_serving: bool,
-    /// The witness with which the participant registers: its generation, and the journal's end position before that generation started.
+    /// The witness with which the participant registers: its generation, and the journal's end position before the first unconfirmed generation.
     pub(crate) start: Witness,
     /// The generation of this process. `start` has an earlier one if the process continues a shared journal.
     pub(crate) process: Generation,

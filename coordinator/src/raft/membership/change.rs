@@ -110,7 +110,7 @@ impl Replica {
 
     /// Finishes a change that was interrupted between its steps.
     pub(crate) async fn finish_change(&self) -> Result<(), MembershipError> {
-        if !is_between_steps(&self.leading()?) {
+        if !is_between_steps(&self.require_leader()?) {
             return Ok(());
         }
         self.change(|replica| async move { replica.finish_interrupted_change().await })
@@ -187,7 +187,11 @@ impl Replica {
         node: NodeId,
         is_dead: impl Future<Output = bool> + Send,
     ) -> Result<bool, MembershipError> {
-        let is_listed = self.leading()?.membership_config.get_node(&node.0).is_some();
+        let is_listed = self
+            .require_leader()?
+            .membership_config
+            .get_node(&node.0)
+            .is_some();
         if !is_listed || self.is_voter(node)? {
             return Ok(false);
         }
@@ -204,7 +208,7 @@ impl Replica {
 
     async fn try_remove(&self, node: NodeId) -> Result<(), MembershipError> {
         self.finish_interrupted_change().await?;
-        let metrics = self.leading()?;
+        let metrics = self.require_leader()?;
         let membership = &metrics.membership_config;
         if membership.get_node(&node.0).is_none() {
             // Another leader may have changed the members since. Confirming the leadership also updates the known nodes.
@@ -228,7 +232,7 @@ impl Replica {
     }
 
     async fn finish_interrupted_change(&self) -> Result<(), MembershipError> {
-        if !is_between_steps(&self.leading()?) {
+        if !is_between_steps(&self.require_leader()?) {
             return Ok(());
         }
         tracing::info!("finishing an interrupted membership change");
@@ -255,7 +259,7 @@ impl Replica {
         {
             return Err(MembershipError::CatchingUp { node });
         }
-        self.leading().map(drop)
+        self.require_leader().map(drop)
     }
 
     /// Applies a change, unless the cluster would have no quorum afterwards. Every change passes through here.
@@ -264,14 +268,14 @@ impl Replica {
         changes: ChangeMembers<u64, BasicNode>,
         retain: bool,
     ) -> Result<(), MembershipError> {
-        let voters = quorum::voters_after(self.leading()?.membership_config.membership(), &changes);
+        let voters = quorum::voters_after(self.require_leader()?.membership_config.membership(), &changes);
         let answering = self
             .answering(|answering| quorum::check(&voters, answering).is_ok())
             .await?;
         quorum::check(&voters, &answering).map_err(MembershipError::NoMajority)?;
         // Keeps a leadership transfer from running during the change.
         let _proposing = self.shared.proposal_lock.read().await;
-        self.leading()?;
+        self.require_leader()?;
         match self.shared.raft.change_membership(changes, retain).await {
             Ok(changed) => {
                 // The metrics lag behind the reply. The next change and `status` read the members from them.
@@ -311,7 +315,7 @@ impl Replica {
         let wanted = |metrics: &Metrics| !leads(metrics) || is_sufficient(&answered(metrics));
         // After a timeout the missing nodes count as unreachable.
         drop(wait.metrics(wanted, "members answer").await);
-        Ok(answered(&self.leading()?))
+        Ok(answered(&self.require_leader()?))
     }
 }
 

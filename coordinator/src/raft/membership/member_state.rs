@@ -33,7 +33,7 @@ impl Replica {
         node: NodeId,
         address: &str,
     ) -> Result<MemberState, MembershipError> {
-        let metrics = self.leading()?;
+        let metrics = self.require_leader()?;
         if let Some(known) = metrics.membership_config.get_node(&node.0) {
             let listed = known.addr.clone();
             return match listed == address {
@@ -52,7 +52,7 @@ impl Replica {
     }
 
     pub(super) fn is_voter(&self, node: NodeId) -> Result<bool, MembershipError> {
-        let membership = self.leading()?.membership_config;
+        let membership = self.require_leader()?.membership_config;
         Ok(membership.voter_ids().any(|voter| voter == node.0))
     }
 
@@ -89,7 +89,7 @@ impl Replica {
     }
 
     /// The metrics, if this node leads.
-    pub(in crate::raft) fn leading(&self) -> Result<Metrics, MembershipError> {
+    pub(in crate::raft) fn require_leader(&self) -> Result<Metrics, MembershipError> {
         let metrics = self.metrics();
         if leads(&metrics) {
             return Ok(metrics);

@@ -25,7 +25,7 @@ impl Replica {
     /// After any error except [`MembershipError::NotLeader`], [`MembershipError::TransferTimedOut`] and [`MembershipError::Failed`] this
     /// node still leads.
     pub(crate) async fn transfer_leader(&self, to: NodeId) -> Result<(), MembershipError> {
-        let metrics = self.leading()?;
+        let metrics = self.require_leader()?;
         if to == self.shared.options.node {
             return Ok(());
         }
@@ -43,7 +43,7 @@ impl Replica {
         {
             return Err(MembershipError::Unreachable { node: to });
         }
-        if let Some(entries) = lag(&self.leading()?, to).filter(|entries| *entries > MAX_LAG) {
+        if let Some(entries) = lag(&self.require_leader()?, to).filter(|entries| *entries > MAX_LAG) {
             return Err(MembershipError::Lagging { node: to, entries });
         }
         let deadline = Instant::now() + self.election_timeout();
@@ -53,7 +53,7 @@ impl Replica {
         };
         let vote = self.shared.raft.with_raft_state(|state| *state.vote_ref()).await;
         let vote = vote.map_err(|fatal| MembershipError::Failed(fatal.to_string()))?;
-        self.leading()?;
+        self.require_leader()?;
         let (_, last) = self.shared.storage.log().bounds();
         let request = TransferLeaderRequest::new(vote, to.0, last);
         let mut peer = self.shared.network.clone().new_client(to.0, &successor).await;
@@ -62,7 +62,7 @@ impl Replica {
             Ok(Ok(Ok(()))) => {}
             Ok(Ok(Err(refused))) => {
                 tracing::info!(%to, %refused, "successor refused the leadership");
-                let entries = lag(&self.leading()?, to).unwrap_or_default();
+                let entries = lag(&self.require_leader()?, to).unwrap_or_default();
                 return Err(match refused {
                     TransferLeaderError::VoteChanged { .. } => MembershipError::VoteChanged { node: to },
                     TransferLeaderError::LogNotFlushed { .. } => {

@@ -12,7 +12,7 @@ use rustls::pki_types::CertificateDer;
 use super::config::TlsConfig;
 use super::verifier::Side;
 
-/// The record that a peer's certificate was accepted. It lives as long as the connection, and withdrawing it closes the connection.
+/// The verified certificate chain of an open connection. The connection closes when the chain becomes invalid.
 #[derive(Debug)]
 pub(super) struct Admission {
     side: Side,
@@ -24,7 +24,7 @@ pub(super) struct Admission {
 }
 
 impl Admission {
-    /// Fails once the admission is withdrawn. The withdrawal wakes the task that called this last.
+    /// Fails once the chain is invalid. Invalidation wakes the task that called this last.
     pub(super) fn check(&self, context: &Context<'_>) -> io::Result<()> {
         self.reader.register(context.waker());
         if self.withdrawn.load(Ordering::Acquire) {

@@ -23,7 +23,7 @@ pub enum Socket {
     Tls(Box<TlsSocket>),
 }
 
-/// A connection with TLS. Reading and writing fail once the peer's admission is withdrawn.
+/// A connection with TLS. Reads and writes fail once the peer's certificate expires, is revoked or becomes untrusted.
 #[derive(Debug)]
 pub struct TlsSocket {
     pub(super) stream: TlsStream<TcpStream>,

@@ -53,7 +53,7 @@ pub enum ConnectionError {
     TooMany,
 }
 
-/// How to reach the server.
+/// The connection settings of the server.
 pub(crate) struct Target {
     opts: Opts,
     /// The file with the trusted issuers. Read for each connection, so that certificate rotation needs no restart.
