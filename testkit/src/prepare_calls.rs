@@ -76,14 +76,23 @@ impl PrepareCalls {
             committed = &mut commit => return committed,
             () = blocked => {}
         }
-        self.state.send_replace(State::Suspended);
+        self.enter(State::Suspended);
         let committed = commit.await;
-        self.state.send_replace(State::Running);
+        self.enter(State::Running);
         committed
     }
 
-    /// Drops the running calls, as if the participant had stopped.
+    /// Drops the running calls and all later ones, as if the participant had stopped.
     pub(crate) fn cancel(&self) {
-        self.state.send_replace(State::Cancelled);
+        self.enter(State::Cancelled);
+    }
+
+    /// Changes the state. A cancellation is final.
+    fn enter(&self, next: State) {
+        self.state.send_modify(|state| {
+            if *state != State::Cancelled {
+                *state = next;
+            }
+        });
     }
 }
