@@ -99,7 +99,8 @@ pub(crate) fn keep(names: &Names, transaction: TransactionId) -> String {
 pub(crate) fn barrier() -> String {
     let session = "lpad(pg_backend_pid()::text, 32, '0')::uuid";
     writing(&format!(
-        "insert into {TABLE} select '', {session}, '' where {FORCE_SYNCHRONOUS_COMMIT} is not null; \
+        "set transaction isolation level read committed; \
+         insert into {TABLE} select '', {session}, '' where {FORCE_SYNCHRONOUS_COMMIT} is not null; \
          delete from {TABLE} where participant = '' and transaction = {session}"
     ))
 }

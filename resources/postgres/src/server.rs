@@ -143,7 +143,8 @@ impl Server {
     }
 
     /// Waits until all earlier commits and rollbacks are durable. An abort that finds no promise needs this, because an earlier attempt may
-    /// have been interrupted while it waited for the synchronous standbys. A failover would then bring the promise back.
+    /// have been interrupted while it waited for the synchronous standbys. A failover would then bring the promise back. Only a
+    /// shared journal recovers from that, because the record returns with the promise.
     pub(crate) async fn flush(&self) -> Result<(), ResourceError> {
         self.rows(&marks::barrier()).await.map(drop)
     }

@@ -267,11 +267,13 @@ impl<D: Driver> Database<D> {
         if !self.branches.is_known(transaction) {
             return Ok(());
         }
-        if let Some(application) = self.branches.interrupted(transaction) {
-            self.server.end_connection(&application).await?;
+        let interrupted = self.branches.interrupted(transaction);
+        if let Some(application) = &interrupted {
+            self.server.end_connection(application).await?;
         }
         self.branches.expect_rollback(transaction);
-        if !self.server.roll_back(transaction).await? {
+        // An interrupted branch has not voted, and its No must not wait for a write.
+        if !self.server.roll_back(transaction).await? && interrupted.is_none() {
             self.server.flush().await?;
         }
         self.branches.remove(transaction);

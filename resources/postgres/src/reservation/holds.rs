@@ -21,7 +21,6 @@ use crate::connections::driver::{BoxError, Driver};
 use crate::connections::failure::Failure;
 use crate::connections::sql::TokioPostgres;
 use crate::database::Database;
-use crate::marks;
 use crate::server::{BATCH, TIMEOUT};
 
 /// Holds of a service's customers, which reserve resources before an order. Clones share their connections.
@@ -79,7 +78,12 @@ impl<R: Reservation<D::Connection>, D: Driver> Holds<R, D> {
     /// The hold may still exist, until it expires.
     pub async fn release(&self, hold: &HoldId) -> Result<bool, ResourceError> {
         let released = self.reservations.release_hold(hold, Hold::may_be_released);
-        Ok(released.await??)
+        let release = released.await??;
+        if release == Release::NotFound {
+            // The synchronous standbys may lack an earlier release.
+            self.reservations.database.server().flush().await?;
+        }
+        Ok(release != Release::Refused)
     }
 
     async fn reserve(
@@ -235,17 +239,20 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
         };
         let release = |hold: HoldId| {
             let reservations = self.clone();
-            async move { Ok::<bool, ResourceError>(reservations.release_hold(&hold, Hold::has_expired).await??) }
+            async move {
+                let release = reservations.release_hold(&hold, Hold::has_expired).await??;
+                Ok::<bool, ResourceError>(release != Release::Refused)
+            }
         };
         self.database.hold_expiry().search(find, release).await
     }
 
-    /// Releases a hold in a separate SQL transaction, if `may_end` allows it. Returns false if `may_end` forbids it.
+    /// Releases a hold in a separate SQL transaction, if `may_end` allows it.
     async fn release_hold(
         &self,
         hold: &HoldId,
         may_end: fn(Hold) -> bool,
-    ) -> Result<Result<bool, Failure>, ResourceError> {
+    ) -> Result<Result<Release, Failure>, ResourceError> {
         let (database, names) = (&self.database, &self.database.server().names);
         let mut session = database
             .sessions()
@@ -254,14 +261,12 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
         let ended = with_timeout(async {
             let found = run(&mut session, &hold_table::lock(names, hold)).await?;
             let Some((operation, state)) = read(&found).map_err(Failure::of::<D>)? else {
-                // The synchronous standbys may lack an earlier release.
-                let barrier = format!("{}; {}", marks::barrier(), hold_table::before_commit());
-                commit_after_service(&mut session, &barrier).await?;
-                return Ok(true);
+                run(&mut session, "commit").await?;
+                return Ok(Release::NotFound);
             };
             if !may_end(state) {
                 run(&mut session, "commit").await?;
-                return Ok(false);
+                return Ok(Release::Refused);
             }
             let operation = R::read(&operation).map_err(unreadable)?;
             // Deletes the row before the service's method runs, so that the hold is not released twice if the method itself commits.
@@ -269,12 +274,12 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
             let cancelled = self.service.cancel(session.connection(), &operation).await;
             cancelled.map_err(|error| session.failure(error))?;
             commit_after_service(&mut session, &hold_table::before_commit()).await?;
-            Ok(true)
+            Ok(Release::Done)
         });
         match ended.await? {
-            Ok(has_ended) => {
+            Ok(release) => {
                 session.end();
-                Ok(Ok(has_ended))
+                Ok(Ok(release))
             }
             Err(failure) => {
                 // If the rollback fails, the connection is closed, and the server rolls back.
@@ -283,6 +288,15 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
             }
         }
     }
+}
+
+/// The result of releasing a hold.
+#[derive(PartialEq, Eq)]
+enum Release {
+    Done,
+    NotFound,
+    /// The hold is promised, or has not expired.
+    Refused,
 }
 
 /// The id of an expired hold. None if the hold was promised. `release_hold` checks this again after it has locked the row.

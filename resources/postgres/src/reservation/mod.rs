@@ -301,11 +301,13 @@ impl<R: Reservation<D::Connection>, D: Driver> ResourceManager for Reservations<
         if !database.branches().is_known(transaction) {
             return Ok(());
         }
-        if let Some(application) = database.branches().interrupted(transaction) {
-            database.server().end_connection(&application).await?;
+        let interrupted = database.branches().interrupted(transaction);
+        if let Some(application) = &interrupted {
+            database.server().end_connection(application).await?;
         }
         database.branches().expect_rollback(transaction);
-        if !self.end(transaction, End::Cancel).await? {
+        // An interrupted branch has not voted, and its No must not wait for a write.
+        if !self.end(transaction, End::Cancel).await? && interrupted.is_none() {
             database.server().flush().await?;
         }
         database.branches().remove(transaction);

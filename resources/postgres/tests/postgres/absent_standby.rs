@@ -27,12 +27,15 @@ impl AbsentStandby {
     /// Runs a call, and cancels each of its waits for the standby.
     pub(crate) async fn cancel_waits<T>(&self, call: impl Future<Output = T>) -> T {
         let mut call = pin!(call);
-        loop {
+        let result = loop {
             tokio::select! {
-                result = &mut call => return result,
+                result = &mut call => break result,
                 () = self.select_waiting("pg_cancel_backend(pid)") => {}
             }
-        }
+        };
+        // A query that is still in flight could cancel the caller's next wait.
+        self.0.batch_execute("select").await.unwrap();
+        result
     }
 
     /// Lets commits proceed without the standby.

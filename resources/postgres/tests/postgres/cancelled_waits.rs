@@ -1,14 +1,14 @@
 //! The server answers a cancelled wait for its synchronous standby with a warning and a success. Neither that call nor its retry, which
-//! finds the work done, may report a result that a failover would undo.
+//! finds the work done, may report a result that a failover would undo. The participants have a data folder.
 
 use local_processes::PostgresServer;
-use unanimo_participant::{ResourceError, ResourceManager, Settlement};
+use unanimo_participant::{Bytes, ResourceError, ResourceManager, Settlement};
 
 use crate::absent_standby::AbsentStandby;
 use crate::holds::{HOUR, id, try_hold};
 use crate::lost_answers::try_vote;
 use crate::reservations::take_lamp;
-use crate::support::{World, commit, fresh_folder, take_seat, transaction, yes};
+use crate::support::{Plan, Script, World, commit, fresh_folder, take_seat, transaction, yes};
 
 async fn start() -> (PostgresServer, World) {
     let server = PostgresServer::start(&fresh_folder(), &[("max_prepared_transactions", "400")]).unwrap();
@@ -35,12 +35,13 @@ async fn a_cancelled_wait_for_the_standby_confirms_no_step_of_a_prepared_transac
     let (_server, world) = start().await;
     let postgres = world.start().await;
     let redo = yes(&postgres, 1, take_seat(1)).await;
+    yes(&postgres, 2, take_seat(2)).await;
     let commit_first = async || postgres.commit(transaction(1), redo.clone()).await;
     let abort_second = async || postgres.abort(transaction(2), None).await;
 
     let standby = AbsentStandby::require(&world.url).await;
     assert_eq!(
-        standby.cancel_waits(try_vote(&postgres, 2, take_seat(2))).await,
+        standby.cancel_waits(try_vote(&postgres, 3, take_seat(3))).await,
         None
     );
     assert_unconfirmed(&standby, "commit", commit_first).await;
@@ -49,6 +50,7 @@ async fn a_cancelled_wait_for_the_standby_confirms_no_step_of_a_prepared_transac
     standby.remove().await;
     commit_first().await.unwrap();
     abort_second().await.unwrap();
+    postgres.abort(transaction(3), None).await.unwrap();
     assert_eq!((world.taken().await, world.count_prepared().await), (vec![1], 0));
 }
 
@@ -88,4 +90,26 @@ async fn a_cancelled_wait_for_the_standby_confirms_no_step_of_a_reservation() {
     holds.release(&hold).await.unwrap();
     // One lamp is sold, and the settled one is left to the operator.
     assert_eq!(world.lamps().await, (18, 1));
+}
+
+#[tokio::test]
+async fn the_abort_of_an_interrupted_operation_does_not_wait_for_the_standby() {
+    async fn interrupt_and_abort(world: &World, manager: impl ResourceManager, operation: Bytes) {
+        let standby = AbsentStandby::require(&world.url).await;
+        manager.prepare(transaction(1), operation).await.unwrap_err();
+        standby
+            .cancel_waits(manager.abort(transaction(1), None))
+            .await
+            .unwrap();
+        standby.remove().await;
+    }
+    let (_server, world) = start().await;
+    let disconnect = ["select pg_terminate_backend(pg_backend_pid())"];
+    interrupt_and_abort(&world, world.start().await, Script::new(&disconnect).bytes()).await;
+    interrupt_and_abort(
+        &world,
+        world.reserving().await,
+        Plan::new([&disconnect, &[], &[]]).bytes(),
+    )
+    .await;
 }
