@@ -19,6 +19,8 @@ pub(crate) enum Branch<D: Driver> {
     /// A call was interrupted: it was dropped, panicked, timed out, or lost its connection. The server may still execute the last
     /// statement of the connection with this `application_name`, such as `PREPARE TRANSACTION`.
     Interrupted(String),
+    /// An [`Interrupted`](Self::Interrupted) branch whose rollback has begun, and is not confirmed.
+    Aborting(String),
     /// The server has prepared the branch, and the vote is Yes.
     Promised,
     /// An earlier run has prepared the branch, or the branch is being rolled back. The participant's journal shows whether there is a
@@ -92,11 +94,22 @@ impl<D: Driver> Branches<D> {
         self.lock().entry(transaction).or_insert(Branch::Earlier);
     }
 
-    /// Marks a promise as being rolled back, so that the sweep does not report it as lost.
-    pub(crate) fn expect_rollback(&self, transaction: TransactionId) {
-        if let Some(branch @ Branch::Promised) = self.lock().get_mut(&transaction) {
-            *branch = Branch::Earlier;
+    /// Marks a branch as being rolled back, so that the sweep does not report its promise as lost. Returns whether an earlier rollback may
+    /// have reached the server, which is ruled out only for the first rollback of an interrupted branch.
+    pub(crate) fn expect_rollback(&self, transaction: TransactionId) -> bool {
+        let mut branches = self.lock();
+        let Some(branch) = branches.get_mut(&transaction) else {
+            return true;
+        };
+        match branch {
+            Branch::Interrupted(application) => {
+                *branch = Branch::Aborting(std::mem::take(application));
+                return false;
+            }
+            Branch::Promised => *branch = Branch::Earlier,
+            _ => {}
         }
+        true
     }
 
     pub(crate) fn remove(&self, transaction: TransactionId) {
@@ -106,7 +119,7 @@ impl<D: Driver> Branches<D> {
     /// The name of the connection, if the branch was interrupted.
     pub(crate) fn interrupted(&self, transaction: TransactionId) -> Option<String> {
         match self.lock().get(&transaction)? {
-            Branch::Interrupted(application) => Some(application.clone()),
+            Branch::Interrupted(application) | Branch::Aborting(application) => Some(application.clone()),
             _ => None,
         }
     }
@@ -126,14 +139,14 @@ impl<D: Driver> Branches<D> {
         let found = branches.find(|(_, branch)| match branch {
             Branch::Working(own) | Branch::Recorded(own) => own == application,
             Branch::Open(session) => session.application == application,
-            Branch::Interrupted(_) | Branch::Promised | Branch::Earlier => false,
+            Branch::Interrupted(_) | Branch::Aborting(_) | Branch::Promised | Branch::Earlier => false,
         });
         found.map(|(transaction, _)| *transaction)
     }
 
     /// All interrupted branches.
     pub(crate) fn all_interrupted(&self) -> Vec<TransactionId> {
-        self.filter(|branch| matches!(branch, Branch::Interrupted(_)))
+        self.filter(|branch| matches!(branch, Branch::Interrupted(_) | Branch::Aborting(_)))
     }
 
     /// The promises of this run that are not being rolled back.

@@ -263,17 +263,27 @@ impl<D: Driver> Database<D> {
         if self.roll_back_open(transaction).await {
             return Ok(());
         }
+        self.abort_with(transaction, self.server.roll_back(transaction))
+            .await
+    }
+
+    /// Durably aborts a branch of either kind, for a participant with a data folder. `roll_back` ends the branch's promise at the server,
+    /// and returns false if there is none.
+    pub(crate) async fn abort_with(
+        &self,
+        transaction: TransactionId,
+        roll_back: impl Future<Output = Result<bool, ResourceError>>,
+    ) -> Result<(), ResourceError> {
         // A branch without an entry in memory has neither locks nor changes at the server, so most aborts need no round trip.
         if !self.branches.is_known(transaction) {
             return Ok(());
         }
-        let interrupted = self.branches.interrupted(transaction);
-        if let Some(application) = &interrupted {
-            self.server.end_connection(application).await?;
+        if let Some(application) = self.branches.interrupted(transaction) {
+            self.server.end_connection(&application).await?;
         }
-        self.branches.expect_rollback(transaction);
-        // An interrupted branch has not voted, and its No must not wait for a write.
-        if !self.server.roll_back(transaction).await? && interrupted.is_none() {
+        let may_be_retry = self.branches.expect_rollback(transaction);
+        // Only a retry flushes, so that the No of a branch that was never prepared waits for no write.
+        if !roll_back.await? && may_be_retry {
             self.server.flush().await?;
         }
         self.branches.remove(transaction);

@@ -21,6 +21,7 @@ use crate::connections::driver::{BoxError, Driver};
 use crate::connections::failure::Failure;
 use crate::connections::sql::TokioPostgres;
 use crate::database::Database;
+use crate::marks;
 use crate::server::{BATCH, TIMEOUT};
 
 /// Holds of a service's customers, which reserve resources before an order. Clones share their connections.
@@ -77,13 +78,10 @@ impl<R: Reservation<D::Connection>, D: Driver> Holds<R, D> {
     ///
     /// The hold may still exist, until it expires.
     pub async fn release(&self, hold: &HoldId) -> Result<bool, ResourceError> {
-        let released = self.reservations.release_hold(hold, Hold::may_be_released);
-        let release = released.await??;
-        if release == Release::NotFound {
-            // The synchronous standbys may lack an earlier release.
-            self.reservations.database.server().flush().await?;
-        }
-        Ok(release != Release::Refused)
+        Ok(self
+            .reservations
+            .release_hold(hold, ReleaseCause::Request)
+            .await??)
     }
 
     async fn reserve(
@@ -240,19 +238,18 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
         let release = |hold: HoldId| {
             let reservations = self.clone();
             async move {
-                let release = reservations.release_hold(&hold, Hold::has_expired).await??;
-                Ok::<bool, ResourceError>(release != Release::Refused)
+                Ok::<bool, ResourceError>(reservations.release_hold(&hold, ReleaseCause::Expiry).await??)
             }
         };
         self.database.hold_expiry().search(find, release).await
     }
 
-    /// Releases a hold in a separate SQL transaction, if `may_end` allows it.
+    /// Releases a hold in a separate SQL transaction. Returns false if the hold stays.
     async fn release_hold(
         &self,
         hold: &HoldId,
-        may_end: fn(Hold) -> bool,
-    ) -> Result<Result<Release, Failure>, ResourceError> {
+        cause: ReleaseCause,
+    ) -> Result<Result<bool, Failure>, ResourceError> {
         let (database, names) = (&self.database, &self.database.server().names);
         let mut session = database
             .sessions()
@@ -261,12 +258,13 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
         let ended = with_timeout(async {
             let found = run(&mut session, &hold_table::lock(names, hold)).await?;
             let Some((operation, state)) = read(&found).map_err(Failure::of::<D>)? else {
-                run(&mut session, "commit").await?;
-                return Ok(Release::NotFound);
+                let end = cause.end_without_hold(&session.reset());
+                run(&mut session, &end).await?;
+                return Ok(true);
             };
-            if !may_end(state) {
+            if !cause.may_end(state) {
                 run(&mut session, "commit").await?;
-                return Ok(Release::Refused);
+                return Ok(false);
             }
             let operation = R::read(&operation).map_err(unreadable)?;
             // Deletes the row before the service's method runs, so that the hold is not released twice if the method itself commits.
@@ -274,12 +272,12 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
             let cancelled = self.service.cancel(session.connection(), &operation).await;
             cancelled.map_err(|error| session.failure(error))?;
             commit_after_service(&mut session, &hold_table::before_commit()).await?;
-            Ok(Release::Done)
+            Ok(true)
         });
         match ended.await? {
-            Ok(release) => {
+            Ok(is_released) => {
                 session.end();
-                Ok(Ok(release))
+                Ok(Ok(is_released))
             }
             Err(failure) => {
                 // If the rollback fails, the connection is closed, and the server rolls back.
@@ -290,13 +288,33 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
     }
 }
 
-/// The result of releasing a hold.
-#[derive(PartialEq, Eq)]
-enum Release {
-    Done,
-    NotFound,
-    /// The hold is promised, or has not expired.
-    Refused,
+/// Why a hold is released.
+#[derive(Clone, Copy)]
+enum ReleaseCause {
+    Request,
+    Expiry,
+}
+
+impl ReleaseCause {
+    fn may_end(self, hold: Hold) -> bool {
+        match self {
+            Self::Request => hold.may_be_released(),
+            Self::Expiry => hold.has_expired(),
+        }
+    }
+
+    /// The SQL that ends the transaction if the hold is missing. `reset` is [`Session::reset`], whose settings end with the commit.
+    fn end_without_hold(self, reset: &str) -> String {
+        match self {
+            // The synchronous standbys may lack an earlier release. The isolation level is set first, because `reset` may run a query.
+            Self::Request => format!(
+                "commit; set transaction isolation level read committed; {reset}; {}",
+                marks::barrier()
+            ),
+            // A hold that returns in a failover expires again.
+            Self::Expiry => "commit".to_owned(),
+        }
+    }
 }
 
 /// The id of an expired hold. None if the hold was promised. `release_hold` checks this again after it has locked the row.

@@ -297,21 +297,9 @@ impl<R: Reservation<D::Connection>, D: Driver> ResourceManager for Reservations<
             // reservation without a record.
             return self.end(transaction, End::Cancel).await.map(drop);
         }
-        // A branch without an entry in memory has neither locks nor changes at the server, so most aborts need no round trip.
-        if !database.branches().is_known(transaction) {
-            return Ok(());
-        }
-        let interrupted = database.branches().interrupted(transaction);
-        if let Some(application) = &interrupted {
-            database.server().end_connection(application).await?;
-        }
-        database.branches().expect_rollback(transaction);
-        // An interrupted branch has not voted, and its No must not wait for a write.
-        if !self.end(transaction, End::Cancel).await? && interrupted.is_none() {
-            database.server().flush().await?;
-        }
-        database.branches().remove(transaction);
-        Ok(())
+        database
+            .abort_with(transaction, self.end(transaction, End::Cancel))
+            .await
     }
 
     async fn restore(&self, transaction: TransactionId, _: Bytes) -> Result<(), ResourceError> {

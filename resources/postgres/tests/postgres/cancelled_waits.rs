@@ -2,6 +2,7 @@
 //! finds the work done, may report a result that a failover would undo. The participants have a data folder.
 
 use local_processes::PostgresServer;
+use tokio::select;
 use unanimo_participant::{Bytes, ResourceError, ResourceManager, Settlement};
 
 use crate::absent_standby::AbsentStandby;
@@ -38,6 +39,7 @@ async fn a_cancelled_wait_for_the_standby_confirms_no_step_of_a_prepared_transac
     yes(&postgres, 2, take_seat(2)).await;
     let commit_first = async || postgres.commit(transaction(1), redo.clone()).await;
     let abort_second = async || postgres.abort(transaction(2), None).await;
+    let abort_third = async || postgres.abort(transaction(3), None).await;
 
     let standby = AbsentStandby::require(&world.url).await;
     assert_eq!(
@@ -46,11 +48,12 @@ async fn a_cancelled_wait_for_the_standby_confirms_no_step_of_a_prepared_transac
     );
     assert_unconfirmed(&standby, "commit", commit_first).await;
     assert_unconfirmed(&standby, "abort", abort_second).await;
+    assert_unconfirmed(&standby, "abort before the vote", abort_third).await;
 
     standby.remove().await;
     commit_first().await.unwrap();
     abort_second().await.unwrap();
-    postgres.abort(transaction(3), None).await.unwrap();
+    abort_third().await.unwrap();
     assert_eq!((world.taken().await, world.count_prepared().await), (vec![1], 0));
 }
 
@@ -78,6 +81,7 @@ async fn a_cancelled_wait_for_the_standby_confirms_no_step_of_a_reservation() {
     })
     .await;
     assert_unconfirmed(&standby, "abort", async || abort(2).await).await;
+    assert_unconfirmed(&standby, "abort before the vote", async || abort(4).await).await;
     assert_unconfirmed(&standby, "settle", settle).await;
     assert_unconfirmed(&standby, "release", async || holds.release(&hold).await).await;
 
@@ -112,4 +116,24 @@ async fn the_abort_of_an_interrupted_operation_does_not_wait_for_the_standby() {
         Plan::new([&disconnect, &[], &[]]).bytes(),
     )
     .await;
+}
+
+#[tokio::test]
+async fn a_repeated_release_of_a_hold_takes_no_connection_from_decisions() {
+    let (_server, world) = start().await;
+    let mut options = world.options();
+    options.finishing_connections = 1;
+    let manager = world.reserving_with(options).await;
+    let (holds, released) = (manager.holds().await.unwrap(), id("released"));
+    AbsentStandby::require(&world.url).await;
+    let list = async {
+        world
+            .wait_until("select exists (select from pg_stat_activity where wait_event = 'SyncRep')")
+            .await;
+        manager.prepared().await
+    };
+    select! {
+        released = holds.release(&released) => panic!("{released:?}"),
+        listed = list => assert_eq!(listed.unwrap(), []),
+    }
 }
