@@ -16,7 +16,7 @@ use crate::xa_branch::XaBranches;
 pub(crate) trait PromiseSource: Send + Sync + 'static {
     fn database(&self) -> &Database;
 
-    /// Aborts interrupted branches that would keep their locks. Reservations keep none.
+    /// Tries to abort every interrupted branch that would keep its locks, and returns the first error. Reservations keep no locks.
     fn abort_interrupted(&self) -> impl Future<Output = Result<(), ResourceError>> + Send {
         async { Ok(()) }
     }
@@ -54,11 +54,15 @@ impl PromiseSource for XaBranches {
 
     async fn abort_interrupted(&self) -> Result<(), ResourceError> {
         let database = self.database();
+        let mut aborted = Ok(());
         // Interrupted branches belong to a participant that was stopped in this process, and would keep their locks until the next start.
         for transaction in database.branches().all_interrupted() {
-            self.abort(transaction, database.names().incarnation).await?;
+            // The participant may have retried the operation during an earlier abort of this loop.
+            if database.branches().interrupted(transaction).is_some() {
+                aborted = aborted.and(self.abort(transaction, database.names().incarnation).await);
+            }
         }
-        Ok(())
+        aborted
     }
 
     async fn list(&self) -> Result<Vec<TransactionId>, ResourceError> {
@@ -91,7 +95,7 @@ pub(crate) fn spawn_sweeps(source: &Arc<impl PromiseSource>, pause: Duration) {
             };
             if let Err(error) = sweep(&*source, &metrics, &mut ages).await {
                 let participant = &source.database().names().participant;
-                tracing::warn!(%participant, %error, "cannot check the promises; retrying");
+                tracing::warn!(%participant, %error, "cannot abort an interrupted branch or check the promises; retrying");
             }
         }
     });
@@ -109,7 +113,8 @@ async fn sweep(
     }
     let (participant, branches) = (&database.names().participant, database.branches());
     let mut missing = branches.promised();
-    source.abort_interrupted().await?;
+    // Returned last, because one stuck branch must not freeze the metrics.
+    let aborted = source.abort_interrupted().await;
     let listed: BTreeSet<TransactionId> = source.list().await?.into_iter().collect();
     missing.retain(|one| !listed.contains(one));
     let is_lost =
@@ -119,7 +124,7 @@ async fn sweep(
     let reappeared =
         count_reappeared(participant, listed.iter().copied(), is_known, source.list_own()).await?;
     metrics.set(listed.len(), ages.update(&listed), lost, reappeared);
-    Ok(())
+    aborted
 }
 
 /// When a sweep first listed each promise. `XA RECOVER` gives no time, and the timestamp in an id may be far older than the promise: the

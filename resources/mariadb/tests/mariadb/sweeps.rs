@@ -211,3 +211,30 @@ async fn marks_are_deleted_while_an_xa_branch_is_in_doubt() {
     let left = "select transaction from unanimo_branches where length(transaction) = 36";
     assert_eq!(world.rows::<String>(left).await, [transaction(7).to_string()]);
 }
+
+#[tokio::test]
+async fn a_failing_abort_does_not_stop_the_metrics() {
+    let recorder = DebuggingRecorder::new();
+    let metrics = recorder.snapshotter();
+    let _installed = metrics::set_default_local_recorder(&recorder);
+    let world = World::new("failing_abort").await;
+    let mut options = world.options();
+    options.sweep_pause = Duration::from_millis(10);
+    let manager = world.xa_with(options).await;
+    // An abort ends with a flush, which writes a row outside of any XA branch.
+    world
+        .run(
+            "create trigger refuse before insert on unanimo_branches for each row \
+             if @is_branch is null then signal sqlstate '45000'; end if",
+        )
+        .await;
+    let outage = Script::new(&["kill connection_id()"]);
+    manager.prepare(transaction(1), outage.bytes()).await.unwrap_err();
+    manager.abort(transaction(1), None).await.unwrap_err();
+    let redo = yes(&manager, 2, Script::new(&["set @is_branch = 1"]).bytes()).await;
+    wait_for(&metrics, "unanimo_mariadb_oldest_promise_seconds", |age| {
+        age > 0.1
+    })
+    .await;
+    commit(&manager, 2, redo).await;
+}

@@ -382,14 +382,19 @@ impl<D: Driver> Database<D> {
         lock_holders(&self.server, &self.branches, transaction).await
     }
 
+    /// Runs all steps, and returns the first error: one stuck branch must neither keep the locks of others nor freeze the metrics.
     async fn sweep(&self) -> Result<(), ResourceError> {
+        let mut aborted = Ok(());
         // With reservations, the participant itself cancels interrupted branches.
         if !self.start.reserves() {
             for transaction in self.branches.all_interrupted() {
-                self.abort(transaction).await?;
+                // The participant may have retried the operation during an earlier abort of this loop.
+                if self.branches.interrupted(transaction).is_some() {
+                    aborted = aborted.and(self.abort(transaction).await);
+                }
             }
         }
-        self.sweep.sweep().await
+        aborted.and(self.sweep.sweep().await)
     }
 }
 
@@ -402,7 +407,7 @@ async fn keep_sweeping<D: Driver>(database: Weak<Database<D>>, pause: Duration) 
         };
         if let Err(error) = database.sweep().await {
             let participant = &database.server.names.participant;
-            tracing::warn!(%participant, %error, "cannot check the prepared transactions; retrying");
+            tracing::warn!(%participant, %error, "cannot abort an interrupted branch or check the promises; retrying");
         }
     }
 }

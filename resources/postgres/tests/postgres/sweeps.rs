@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use local_processes::PostgresServer;
 use metrics_util::debugging::{DebugValue, DebuggingRecorder, Snapshotter};
 use unanimo_core::RequestHash;
 use unanimo_participant::ResourceManager as _;
@@ -10,7 +11,7 @@ use unanimo_participant::ResourceManager as _;
 use crate::interruptions::{IS_WAITING, add_slow_trigger, hold_preparing, resume_preparing};
 use crate::journal::start_registered;
 use crate::reservations::take_lamp;
-use crate::support::{TIMEOUT, World, commit, take_seat, transaction, vote, yes};
+use crate::support::{Script, TIMEOUT, World, commit, fresh_folder, take_seat, transaction, vote, yes};
 
 /// Waits until the condition holds for the value of a gauge.
 async fn wait_for(metrics: &Snapshotter, name: &str, condition: impl Fn(f64) -> bool) {
@@ -198,4 +199,32 @@ async fn a_sweep_ends_an_interrupted_call_and_nothing_else() {
     let mut kept = postgres.prepared().await.unwrap();
     kept.sort();
     assert_eq!(kept, [1, 2, 4].map(transaction));
+}
+
+#[tokio::test]
+async fn a_failing_abort_does_not_stop_the_metrics() {
+    let recorder = DebuggingRecorder::new();
+    let metrics = recorder.snapshotter();
+    let _installed = metrics::set_default_local_recorder(&recorder);
+    let server = PostgresServer::start(&fresh_folder(), &[("max_prepared_transactions", "400")]).unwrap();
+    let world = World::at(&server.url("postgres"), "failing_abort").await;
+    let user = "create role service login; grant all on schema failing_abort to service; grant all on seats to service";
+    world.client.batch_execute(user).await.unwrap();
+    let mut options = world.options();
+    options.url = options.url.replace("postgres@", "service@");
+    options.sweep_pause = Duration::from_millis(10);
+    let postgres = world.start_with(options).await;
+    let revoke = "revoke execute on function pg_terminate_backend from public";
+    world.client.batch_execute(revoke).await.unwrap();
+    let outage = Script::new(&["do $$ begin raise admin_shutdown; end $$"]);
+    postgres
+        .prepare(transaction(1), outage.bytes())
+        .await
+        .unwrap_err();
+    postgres.abort(transaction(1), None).await.unwrap_err();
+    yes(&postgres, 2, take_seat(2)).await;
+    wait_for(&metrics, "unanimo_postgres_oldest_prepared_seconds", |age| {
+        age > 0.1
+    })
+    .await;
 }
