@@ -6,7 +6,7 @@ use crate::checks::check::{ServerError, create};
 use crate::connections::connection_string::ConnectionString;
 use crate::connections::driver::Driver as _;
 use crate::connections::sql::{Sql, TokioPostgres};
-use crate::connections::target::{ConnectionError, Target};
+use crate::connections::target::{ConnectionError, Target, connect_to_any};
 use crate::manager::ConnectError;
 use crate::replication::Replication;
 
@@ -48,7 +48,12 @@ impl Connector {
     pub async fn replicate(&self) -> Result<Replication, ConnectionError> {
         let config = self.target.config().await?;
         let tls = self.driver.tls().await?;
-        Ok(Replication::connect(&config, tls.as_ref()).await?)
+        let tls = tls.as_ref();
+        connect_to_any(
+            &config,
+            |host| async move { Replication::connect(&host, tls).await },
+        )
+        .await
     }
 
     /// Creates a table if it is missing, and checks that the role may use it.

@@ -23,23 +23,20 @@ pub(crate) enum Failure {
 impl Failure {
     /// Converts an error of a service's operation or of its driver. The driver's error may be anywhere in the chain of causes.
     pub(crate) fn of<D: Driver>(error: BoxError) -> Self {
-        let mut cause: Option<&(dyn Error + 'static)> = Some(&*error);
-        while let Some(one) = cause {
-            match D::cause(one) {
-                Some(Cause::Connection) => return Self::Unavailable(error),
-                Some(Cause::Server { code, message, .. }) => {
-                    // Omits the error's details, which may contain data of other customers.
-                    let text = format!("{message} ({code})");
-                    return match classify(&code) {
-                        ErrorClass::Unavailable => Self::Unavailable(error),
-                        ErrorClass::Refused if !is_stale::<D>(one) => Self::Refused(text),
-                        ErrorClass::Busy | ErrorClass::Refused => Self::Refused(format!("{BUSY} {text}")),
-                    };
+        let found = causes(&*error).find_map(D::cause);
+        match found {
+            Some(Cause::Connection) => Self::Unavailable(error),
+            Some(Cause::Server { code, message, .. }) => {
+                // Omits the error's details, which may contain data of other customers.
+                let text = format!("{message} ({code})");
+                match classify(&code) {
+                    ErrorClass::Unavailable => Self::Unavailable(error),
+                    ErrorClass::Refused if !is_stale::<D>(&*error) => Self::Refused(text),
+                    ErrorClass::Busy | ErrorClass::Refused => Self::Refused(format!("{BUSY} {text}")),
                 }
-                None => cause = one.source(),
             }
+            None => Self::Refused(unanimo_core::error_chain(&*error)),
         }
-        Self::Refused(unanimo_core::error_chain(&*error))
     }
 }
 

@@ -229,39 +229,10 @@ impl Target {
 
     async fn open<D: Driver>(&self, driver: &D, config: &Config) -> Result<D::Connection, ConnectionError> {
         let config = self.with_password(config).await?;
-        let hosts = split_hosts(&config);
-        if let [host] = &hosts[..] {
-            return self.open_host(driver, host).await;
-        }
-        let mut attempts = Vec::new();
-        for host in &hosts {
-            attempts.push(async move {
-                let opened = self.open_host(driver, host).await;
-                opened.map_err(|error| format!("{}: {error}", host_name(host)))
-            });
-        }
-        let delay = match config.get_target_session_attrs() {
-            TargetSessionAttrs::ReadWrite => NEXT_PRIMARY_DELAY,
-            _ => connect_timeout(&config),
-        };
-        // Reports every host, because the error of a standby or of a stopped server would hide that of the primary.
-        let connected = first_success(attempts, delay).await;
-        connected.map_err(|errors| BoxError::from(errors.join("; ")).into())
-    }
-
-    async fn open_host<D: Driver>(
-        &self,
-        driver: &D,
-        host: &Config,
-    ) -> Result<D::Connection, ConnectionError> {
-        let within = connect_timeout(host).saturating_mul(TIMEOUTS_PER_HOST);
-        let connected = timeout(within, driver.connect(host, self.is_pooled)).await;
-        let connected = connected.map_err(|_| ConnectionError::TimedOut { within })?;
-        connected.map_err(|error| match unsupported_certificate(&error) {
-            Some(kind) => ConnectionError::UnsupportedCertificate { kind },
-            None if lacks_tls(&error) => ConnectionError::WithoutTls,
-            None => error.into(),
+        connect_to_any(&config, |host| async move {
+            driver.connect(&host, self.is_pooled).await
         })
+        .await
     }
 
     /// The settings for a new connection.
@@ -281,6 +252,44 @@ impl Target {
         }
         Ok(config)
     }
+}
+
+/// Connects to the first host of the connection string that accepts the login. `connect` receives the settings for one host.
+pub(crate) async fn connect_to_any<C, F: Future<Output = Result<C, BoxError>>>(
+    config: &Config,
+    connect: impl Fn(Config) -> F,
+) -> Result<C, ConnectionError> {
+    let within = connect_timeout(config).saturating_mul(TIMEOUTS_PER_HOST);
+    let hosts = split_hosts(config);
+    if let [host] = &hosts[..] {
+        return log_in(within, connect(host.clone())).await;
+    }
+    let mut attempts = Vec::new();
+    for host in hosts {
+        let (name, login) = (host_name(&host), log_in(within, connect(host)));
+        attempts.push(async move { login.await.map_err(|error| format!("{name}: {error}")) });
+    }
+    let delay = match config.get_target_session_attrs() {
+        TargetSessionAttrs::ReadWrite => NEXT_PRIMARY_DELAY,
+        _ => connect_timeout(config),
+    };
+    // Reports every host, because the error of a standby or of a stopped server would hide that of the primary.
+    let connected = first_success(attempts, delay).await;
+    connected.map_err(|errors| BoxError::from(errors.join("; ")).into())
+}
+
+/// Runs the login at one host with a timeout, and classifies its error.
+async fn log_in<C>(
+    within: Duration,
+    login: impl Future<Output = Result<C, BoxError>>,
+) -> Result<C, ConnectionError> {
+    let connected = timeout(within, login).await;
+    let connected = connected.map_err(|_| ConnectionError::TimedOut { within })?;
+    connected.map_err(|error| match unsupported_certificate(&error) {
+        Some(kind) => ConnectionError::UnsupportedCertificate { kind },
+        None if lacks_tls(&error) => ConnectionError::WithoutTls,
+        None => error.into(),
+    })
 }
 
 /// The result of a step, or an error after [`SETUP_TIMEOUT`].

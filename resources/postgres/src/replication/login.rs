@@ -1,13 +1,10 @@
-//! The login of a replication session. Like `tokio-postgres`, it tries the hosts in order, with TLS and password.
-
-use std::time::Duration;
+//! The login of a replication session at one host, with TLS and password.
 
 use bytes::{Buf as _, Bytes, BytesMut};
 use postgres_protocol::authentication::{md5_hash, sasl};
 use postgres_protocol::message::frontend;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpStream, UnixStream};
-use tokio::time::timeout;
 use tokio_postgres::Config;
 use tokio_postgres::config::{ChannelBinding, Host, SslMode, TargetSessionAttrs};
 use tokio_postgres::tls::{MakeTlsConnect, TlsConnect as _};
@@ -15,9 +12,6 @@ use tokio_postgres_rustls::MakeRustlsConnect;
 
 use crate::connections::driver::BoxError;
 use crate::replication::{Replication, Socket, malformed, refusal};
-
-/// Timeout for a connection string without `connect_timeout`.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The server's requests for authentication.
 const OK: u32 = 0;
@@ -28,31 +22,13 @@ const SASL_CONTINUE: u32 = 11;
 const SASL_FINAL: u32 = 12;
 
 impl Replication {
-    /// Connects to the first host that accepts the user, and is writable if the connection string has `target_session_attrs=read-write`.
+    /// Connects to the first host in `config`. Refuses a read-only server if the connection string has `target_session_attrs=read-write`.
     pub(crate) async fn connect(config: &Config, tls: Option<&MakeRustlsConnect>) -> Result<Self, BoxError> {
         if config.get_channel_binding() == ChannelBinding::Require {
             return Err("replication does not support channel_binding=require: remove the setting".into());
         }
-        let hosts = config.get_hosts().len().max(config.get_hostaddrs().len());
-        let limit = config.get_connect_timeout().copied().unwrap_or(CONNECT_TIMEOUT);
-        let mut failure = BoxError::from("the connection string names no host");
-        for host in 0..hosts {
-            match timeout(limit, Self::connect_to(host, config, tls)).await {
-                Ok(Ok(session)) => return Ok(session),
-                Ok(Err(error)) => failure = error,
-                Err(_) => failure = format!("the server did not answer within {limit:?}").into(),
-            }
-        }
-        Err(failure)
-    }
-
-    async fn connect_to(
-        host: usize,
-        config: &Config,
-        tls: Option<&MakeRustlsConnect>,
-    ) -> Result<Self, BoxError> {
-        let socket = open(host, config).await?;
-        let name = match config.get_hosts().get(host) {
+        let socket = open(config).await?;
+        let name = match config.get_hosts().first() {
             Some(Host::Tcp(name)) => name.as_str(),
             _ => "",
         };
@@ -166,10 +142,9 @@ impl Replication {
     }
 }
 
-async fn open(host: usize, config: &Config) -> Result<Socket, BoxError> {
-    let ports = config.get_ports();
-    let port = *ports.get(host).or(ports.first()).unwrap_or(&5432);
-    let stream = match (config.get_hostaddrs().get(host), config.get_hosts().get(host)) {
+async fn open(config: &Config) -> Result<Socket, BoxError> {
+    let port = *config.get_ports().first().unwrap_or(&5432);
+    let stream = match (config.get_hostaddrs().first(), config.get_hosts().first()) {
         (Some(address), _) => TcpStream::connect((*address, port)).await?,
         (None, Some(Host::Tcp(name))) => TcpStream::connect((name.as_str(), port)).await?,
         (None, Some(Host::Unix(folder))) => {

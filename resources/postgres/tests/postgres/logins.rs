@@ -163,3 +163,24 @@ async fn deferred_triggers_see_the_role_and_the_path_of_a_tenant() {
     let authors: Vec<String> = world.client.query_one(authors, &[]).await.unwrap().get(0);
     assert_eq!(authors, ["tenant"; 6]);
 }
+
+#[tokio::test]
+async fn a_replication_login_reports_the_error_of_each_host() {
+    let world = World::new("no_replication").await;
+    world
+        .client
+        .batch_execute("create role no_replication login")
+        .await
+        .unwrap();
+    // A socket that is bound but does not listen refuses connections.
+    let down = tokio::net::TcpSocket::new_v4().unwrap();
+    down.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+    let down = down.local_addr().unwrap();
+    let url = world.url.replace("postgres@", "no_replication@");
+    let url = url.replace("/postgres?", &format!(",{down}/postgres?"));
+    let connector = Connector::new(&url, None, "log").await.unwrap();
+    let error = connector.replicate().await.err().unwrap().to_string();
+    // Depending on its version, the server says "walsender" or "WAL sender".
+    assert!(error.contains("sender"), "{error}");
+    assert!(error.contains(&format!("port {}", down.port())), "{error}");
+}
