@@ -2,6 +2,7 @@
 //!
 //! Only [`Lease::give_back`] returns a connection to the pool. A lease that is dropped closes its connection, and the server rolls back.
 
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -23,6 +24,10 @@ pub(crate) const READ_COMMITTED: &str = "set session transaction isolation level
 /// transactions.
 pub(crate) const POSTGRES_READ_COMMITTED: &str = "set default_transaction_isolation = 'read committed'";
 
+/// Returns a row for each session of this user and database that has waited for a synchronous standby for more than a second.
+const SELECT_STALLED: &str = "select from pg_stat_activity where wait_event = 'SyncRep' and usename = session_user \
+                              and datname = current_database() and query_start < now() - interval '1 second'";
+
 /// A connection pool, whose limit includes connections in use.
 pub struct Pool<D: Database> {
     database: D,
@@ -30,6 +35,10 @@ pub struct Pool<D: Database> {
     mariadb: &'static str,
     /// Whether the pool overrides PostgreSQL's default isolation level. A pool that runs a service's transactions must not.
     is_read_committed: bool,
+    /// Maximum connections.
+    size: usize,
+    /// The total number of connections opened, including closed ones.
+    opened: AtomicUsize,
     idle: IdleConnections<D::Connection>,
     permits: Arc<Semaphore>,
 }
@@ -53,6 +62,8 @@ impl<D: Database> Pool<D> {
             database,
             mariadb,
             is_read_committed: false,
+            size,
+            opened: AtomicUsize::new(0),
             idle: IdleConnections::default(),
             permits: Arc::new(Semaphore::new(size.min(Semaphore::MAX_PERMITS))),
         }
@@ -71,7 +82,7 @@ impl<D: Database> Pool<D> {
     ///
     /// # Errors
     ///
-    /// The server cannot be reached, or refuses the connection.
+    /// The server cannot be reached or refuses the connection, or its synchronous standby is down.
     pub async fn take(&self) -> Result<Lease<D::Connection>, BoxError> {
         let permit = Arc::clone(&self.permits).acquire_owned().await?;
         self.open(permit).await
@@ -81,7 +92,7 @@ impl<D: Database> Pool<D> {
     ///
     /// # Errors
     ///
-    /// The server cannot be reached, or refuses the connection.
+    /// The server cannot be reached or refuses the connection, or its synchronous standby is down.
     pub async fn take_until(&self, deadline: Instant) -> Result<Option<Lease<D::Connection>>, BoxError> {
         match timeout_at(deadline, Arc::clone(&self.permits).acquire_owned()).await {
             Ok(permit) => self.open(permit?).await.map(Some),
@@ -94,15 +105,7 @@ impl<D: Database> Pool<D> {
         let was_idle = idle.is_some();
         let connection = match idle {
             Some(connection) => connection,
-            None => {
-                let mut connection = self.database.connect().await?;
-                if connection.dialect() == Dialect::MariaDb {
-                    connection.execute(self.mariadb, &[]).await?;
-                } else if self.is_read_committed && connection.owns_session() {
-                    connection.execute(POSTGRES_READ_COMMITTED, &[]).await?;
-                }
-                connection
-            }
+            None => self.connect().await?,
         };
         Ok(Lease {
             connection,
@@ -110,6 +113,40 @@ impl<D: Database> Pool<D> {
             idle: Arc::clone(&self.idle),
             permit,
         })
+    }
+
+    async fn connect(&self) -> Result<D::Connection, BoxError> {
+        let mut connection = self.database.connect().await?;
+        if connection.dialect() == Dialect::MariaDb {
+            connection.execute(self.mariadb, &[]).await?;
+            return Ok(connection);
+        }
+        if self.opened.fetch_add(1, Ordering::Relaxed) >= self.size {
+            self.check_standbys(&mut connection).await?;
+        }
+        if self.is_read_committed && connection.owns_session() {
+            connection.execute(POSTGRES_READ_COMMITTED, &[]).await?;
+        }
+        Ok(connection)
+    }
+
+    /// Fails while at least `size` commits wait for a synchronous standby. The session of such a commit outlives its connection,
+    /// so abandoned calls would use up PostgreSQL's connections.
+    async fn check_standbys(&self, connection: &mut D::Connection) -> Result<(), BoxError> {
+        connection.begin().await?;
+        // Another role may not see the wait events of the login user's sessions.
+        connection.execute("set local role none", &[]).await?;
+        // An administrator may have revoked the access to the view.
+        let stalled = connection.execute(SELECT_STALLED, &[]).await.unwrap_or_default();
+        connection.rollback().await?;
+        if stalled < self.size as u64 {
+            return Ok(());
+        }
+        Err(format!(
+            "{stalled} commits are waiting for a synchronous standby: see pg_stat_replication. Start the standby, or remove it from \
+             synchronous_standby_names"
+        )
+        .into())
     }
 
     /// Whether a statement on this connection needs an explicit transaction to run at read committed.

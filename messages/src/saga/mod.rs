@@ -124,7 +124,7 @@ where
 
     /// Begins a saga in the SQL transaction of the change that causes it. That transaction may be a branch of a distributed transaction, or
     /// the `confirm` of a `Reservation`, but not its `reserve`. Returns false, and does nothing, if there is a saga with this id.
-    /// On PostgreSQL the commit then waits for the synchronous standbys only if the transaction has other writes.
+    /// On MariaDB such a duplicate waits for a running SQL step of that saga, and delays its next step until the transaction ends.
     ///
     /// # Errors
     ///

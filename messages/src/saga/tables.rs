@@ -69,13 +69,34 @@ pub async fn create_saga_tables(sql: &mut impl Sql) -> Result<(), BoxError> {
 const INSERT_POSTGRES: &str = "insert into unanimo_sagas (saga, id, status, step, since, revision, effects, state, due) \
      values ($1, $2, 'running', $3, $4, 0, '[]', $5, $6) on conflict do nothing";
 
+/// A durability barrier for a duplicate insert. The row lock is written to the WAL, so the commit waits until the synchronous standbys have
+/// the saga, whose own commit may have been interrupted.
+const CONFIRM_POSTGRES: &str = "select from unanimo_sagas where saga = $1 and id = $2 for key share";
+
 /// MariaDB reports two changed rows if the saga existed.
 const INSERT_MARIADB: &str = "insert into unanimo_sagas (saga, id, status, step, since, revision, effects, state, due) \
      values (?, ?, 'running', ?, ?, 0, '[]', ?, ?) on duplicate key update begun = begun + 1";
 
-static LOCK: Statement = Statement::new(
-    "select id, status, step, since, revision, effects, reason, state from unanimo_sagas where saga = $1 and id = $2 for update",
-);
+/// A query that locks a saga, with the columns that [`read`] expects. PostgreSQL's lock does not conflict with [`CONFIRM_POSTGRES`], so a
+/// duplicate `begin` neither blocks a step nor deadlocks with it.
+macro_rules! lock {
+    ($condition:literal, $wait:literal) => {
+        Statement::per_dialect(
+            lock!($condition, " for no key update", $wait),
+            lock!($condition, " for update", $wait),
+        )
+    };
+    ($condition:literal, $mode:literal, $wait:literal) => {
+        concat!(
+            "select id, status, step, since, revision, effects, reason, state from unanimo_sagas where ",
+            $condition,
+            $mode,
+            $wait
+        )
+    };
+}
+
+static LOCK: Statement = lock!("saga = $1 and id = $2", "");
 
 static UPDATE: Statement = Statement::new(
     "update unanimo_sagas set status = $1, step = $2, since = $3, revision = $4, effects = $5, reason = $6, state = $7, due = $8 \
@@ -98,9 +119,9 @@ pub(super) static DUE: Statement = Statement::new(
 
 /// Locks a saga that is due. Returns no row if another process has woken the saga, or has locked it for a step. That process checks the
 /// deadline when the step ends.
-pub(super) static LOCK_DUE: Statement = Statement::new(
-    "select id, status, step, since, revision, effects, reason, state from unanimo_sagas \
-     where saga = $1 and id = $2 and due <= $3 and status in ('running', 'compensating') for update skip locked",
+pub(super) static LOCK_DUE: Statement = lock!(
+    "saga = $1 and id = $2 and due <= $3 and status in ('running', 'compensating')",
+    " skip locked"
 );
 
 /// Sets when a saga is due again.
@@ -122,7 +143,7 @@ const FORGET_MARIADB: &str = "set statement sql_safe_updates = 0 for delete s fr
 /// The condition subtracts, because adding a long limit would overflow.
 const APPLY_LIMIT_POSTGRES: &str = "update unanimo_sagas set due = since + $1 where saga = $2 and id = any(array(\
      select id from unanimo_sagas where saga = $2 and status = 'running' and step = $3 and due - since > $4 \
-     limit 1000 for update skip locked))";
+     limit 1000 for no key update skip locked))";
 
 const APPLY_LIMIT_MARIADB: &str = "set statement sql_safe_updates = 0 for update \
      (select saga, id, since + ? as deadline from unanimo_sagas \
@@ -180,7 +201,11 @@ pub(super) async fn insert(
         Value::Bytes(&record.state),
         Value::Integer(due),
     ];
-    Ok(sql.execute(statement, &values).await? == 1)
+    let is_new = sql.execute(statement, &values).await? == 1;
+    if !is_new && sql.dialect() == Dialect::Postgres {
+        sql.execute(CONFIRM_POSTGRES, &values[..2]).await?;
+    }
+    Ok(is_new)
 }
 
 /// Deletes some ended sagas whose retention has passed.

@@ -642,3 +642,18 @@ async fn the_result_of_a_call_does_not_finish_another_step_with_the_same_revisio
     );
     process.abort();
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_open_duplicate_begin_blocks_neither_steps_nor_deadlines_on_postgres() {
+    let shop = Shop::start(World::new(Dialect::Postgres, "saga_open_duplicate").await).await;
+    let saga = Arc::new(saga_refusing_messages("duplicated"));
+    assert!(shop.begin(&saga, "42").await);
+    let mut duplicate = shop.world.connect().await;
+    duplicate.begin().await.unwrap();
+    assert!(!saga.begin(&mut duplicate, "42", &Order::default()).await.unwrap());
+    let process = shop.run(&saga, "duplicated", shop.database(), quick());
+    let log = wait_for(&shop.sagas("duplicated"), "42", Status::Compensated).await;
+    assert_eq!(log, ["pay", "reserve"]);
+    duplicate.commit().await.unwrap();
+    process.abort();
+}
