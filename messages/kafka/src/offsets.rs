@@ -84,9 +84,17 @@ pub(crate) async fn reset_offsets(
     let mut offsets = Vec::new();
     if !committed.is_empty() {
         for partition in missing {
-            let (first, next) = consumer.fetch_watermarks(topic, *partition).await.map_err(fail)?;
             let known = committed.get(&(topic.clone(), *partition));
             let known = known.map(|known| known.offset);
+            if known.is_none() && !has_leader(consumer, topic, *partition).await? {
+                // The client looks up the offset once there is a leader. An error here would stop the other partitions.
+                consumer
+                    .seek_to_beginning(topic, *partition)
+                    .await
+                    .map_err(fail)?;
+                continue;
+            }
+            let (first, next) = consumer.fetch_watermarks(topic, *partition).await.map_err(fail)?;
             // Another member may have committed a valid offset since the error.
             let found = known.filter(|known| (first..=next).contains(known));
             // If the service's database has an offset for the partition, any loss is reported later, when the member resumes from that

@@ -1,4 +1,4 @@
-//! A member with stored offsets starts while a partition has no leader, or an open transaction.
+//! A member starts while a partition has no leader, or an open transaction.
 
 use std::time::Duration;
 
@@ -36,6 +36,23 @@ async fn wait_until(condition: impl AsyncFn() -> bool) {
 #[tokio::test]
 async fn a_partition_without_a_leader_does_not_stop_the_others() {
     let (broker, options) = broker_with_group(2).await;
+    receive_around_an_outage(&broker, options, Some("leaderless")).await;
+}
+
+#[tokio::test]
+async fn a_new_partition_without_a_leader_does_not_stop_the_others() {
+    for schema in [None, Some("new_leaderless")] {
+        let (broker, options) = broker_with_group(2).await;
+        broker.with_state(|cluster| {
+            let offsets = &mut cluster.groups.get_mut("billing").unwrap().offsets;
+            offsets.remove(&("orders".to_owned(), 1)).unwrap();
+        });
+        receive_around_an_outage(&broker, options, schema).await;
+    }
+}
+
+/// Receives the messages of partition 0 while partition 1 has no leader, and then the rest. `schema` is for stored offsets.
+async fn receive_around_an_outage(broker: &FakeBroker, options: KafkaOptions, schema: Option<&'static str>) {
     let publisher = KafkaPublisher::new(options.clone());
     for key in 0..8 {
         publish(&publisher, &message("orders", &key.to_string(), key)).await;
@@ -43,8 +60,13 @@ async fn a_partition_without_a_leader_does_not_stop_the_others() {
     let [available, delayed] = [0, 1].map(|partition| broker.next_offset("orders", partition).unwrap());
     assert!(available > 0 && delayed > 0);
     broker.set_leader("orders", 1, -1);
-    let offsets = Inbox::new("billing").offsets(create_schema("leaderless").await);
-    let mut subscriber = KafkaSubscriber::with_offsets(options, "orders", "billing", offsets);
+    let mut subscriber = match schema {
+        Some(schema) => {
+            let offsets = Inbox::new("billing").offsets(create_schema(schema).await);
+            KafkaSubscriber::with_offsets(options, "orders", "billing", offsets)
+        }
+        None => KafkaSubscriber::new(options, "orders", "billing"),
+    };
     let mut deliveries = Vec::new();
     for _ in 0..available {
         deliveries.push(receive(&mut subscriber).await);
