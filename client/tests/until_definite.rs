@@ -360,7 +360,13 @@ async fn cancelled_calls_fail_over_from_a_frozen_node() {
         &TcpConnector { keepalive },
     )
     .unwrap();
-    let cancelled = tokio::time::timeout(Duration::from_millis(200), submit(&client, TIMEOUT)).await;
+    let mut call = Box::pin(submit(&client, TIMEOUT));
+    // The timeout starts once the call has connected, because a call that has barely waited causes no failover.
+    let _connection = tokio::select! {
+        _ = &mut call => panic!("the call ended before it connected"),
+        accepted = frozen.accept() => accepted.unwrap(),
+    };
+    let cancelled = tokio::time::timeout(Duration::from_millis(200), call).await;
     assert!(cancelled.is_err());
     assert_eq!(submit(&client, TIMEOUT / 2).await.1.unwrap(), Decision::Commit);
 }

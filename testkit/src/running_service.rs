@@ -29,8 +29,8 @@ use crate::world::World;
 
 const NAME: &str = "service";
 
-/// Long enough for a slow disk; never reached by a correct service.
-const TIMEOUT: Duration = Duration::from_secs(10);
+/// Timeout of a start or a call. It outlasts a disk that stalls for ten seconds.
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// How long a commit may take while operations wait for resources that its transaction holds. A busy machine may exceed it: see
 /// `Rule::trials`.

@@ -124,9 +124,12 @@ mod tests {
 
     #[test]
     fn headers_of_other_producers_are_read() {
-        let mut headers = write(&message());
+        let mut headers = HeaderMap::new();
+        for (name, values) in write(&message()).iter() {
+            let name = name.to_string().replace("ce-type", "CE-Type");
+            headers.insert(name, values[0].clone());
+        }
         headers.insert("ce-subject", r#""a \"b\" \\ c""#);
-        headers.insert("CE-Type", "OrderPlaced");
         let read_as = |headers| read(received(headers), "ORDERS 1".to_owned());
         assert_eq!(read_as(headers.clone()).unwrap().key, r#"a "b" \ c"#);
         headers.insert("ce-subject", "%C0%A0");

@@ -14,7 +14,7 @@ pub(crate) async fn publish(publisher: &impl Publisher, message: &Message) {
 }
 
 /// Publishes a message, and retries if the connection times out.
-async fn outcome(publisher: &impl Publisher, message: &Message) -> Result<(), PublishError> {
+pub(crate) async fn outcome(publisher: &impl Publisher, message: &Message) -> Result<(), PublishError> {
     let publishing = async {
         loop {
             match publisher.publish(message).await {

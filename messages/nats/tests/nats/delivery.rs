@@ -69,12 +69,12 @@ async fn the_deadline_of_a_slow_handler_is_extended() {
         let delivery = promises::receive_nth(n, &mut subscriber).await;
         sleep(options.redeliver_after * 2).await;
         let was_redelivered = stream.consumer_info("billing").await.unwrap().num_redelivered > 0;
-        subscriber.acknowledge(vec![delivery.receipt]).await.unwrap();
-        if !was_redelivered {
+        let acknowledged = subscriber.acknowledge(vec![delivery.receipt]).await;
+        if acknowledged.is_ok() && !was_redelivered {
             return;
         }
     }
-    panic!("each message was redelivered while it was handled");
+    panic!("each message was redelivered while it was handled, or could not be acknowledged");
 }
 
 #[tokio::test]

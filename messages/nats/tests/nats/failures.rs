@@ -287,15 +287,25 @@ async fn an_unreadable_message_is_delivered_as_such() {
     let (url, topic) = (SERVER.url(), "foreign");
     create_stream(&url, topic, Config::default()).await;
     let mut subscriber = NatsSubscriber::new(options(&url), topic, "billing");
-    let client = async_nats::connect(&url).await.unwrap();
+    let client = ConnectOptions::new()
+        .connection_timeout(TIMEOUT)
+        .connect(&url)
+        .await
+        .unwrap();
     client.publish(topic, "hello".into()).await.unwrap();
     client.flush().await.unwrap();
-    let delivery = receive(&mut subscriber).await;
-    let unreadable = delivery.message.unwrap_err();
-    assert!(unreadable.id.starts_with("foreign 1 "), "{}", unreadable.id);
-    assert_eq!(&*unreadable.payload, &b"hello"[..]);
-    assert!(unreadable.reason.contains("ce-id"), "{unreadable}");
-    subscriber.acknowledge(vec![delivery.receipt]).await.unwrap();
+    // After a stall the acknowledgement fails, and the message is redelivered.
+    for attempt in 1.. {
+        let delivery = receive(&mut subscriber).await;
+        let unreadable = delivery.message.unwrap_err();
+        assert!(unreadable.id.starts_with("foreign 1 "), "{}", unreadable.id);
+        assert_eq!(&*unreadable.payload, &b"hello"[..]);
+        assert!(unreadable.reason.contains("ce-id"), "{unreadable}");
+        match subscriber.acknowledge(vec![delivery.receipt]).await {
+            Ok(()) => break,
+            Err(error) => assert!(attempt < 3, "{error}"),
+        }
+    }
     publish(&NatsPublisher::new(options(&url)), &message(topic, "a", 2)).await;
     assert_eq!(number(&receive(&mut subscriber).await), 2);
 }

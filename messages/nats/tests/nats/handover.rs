@@ -41,7 +41,11 @@ async fn a_late_acknowledgement_of_the_former_reader_does_not_reorder() {
     let mut next = NatsSubscriber::new(redelivering(&url), topic, "billing");
     publish(&publisher, &message(topic, "a", 2)).await;
     // Waits until message 0 is redelivered, and meanwhile keeps extending the deadline of message 1.
-    let client = async_nats::connect(&url).await.unwrap();
+    let client = async_nats::ConnectOptions::new()
+        .connection_timeout(TIMEOUT)
+        .connect(&url)
+        .await
+        .unwrap();
     while info().await.delivered.consumer_sequence < delivered + 2 {
         let second = "$JS.ACK.handover.billing.1.2.2.0.0";
         client.publish(second, "+WPI".into()).await.unwrap();

@@ -4,10 +4,10 @@ use std::fs;
 
 use async_nats::jetstream::stream::Config;
 use local_processes::{NatsServer, make_certificates};
-use unanimo_messages::{PublishError, Publisher as _};
+use unanimo_messages::PublishError;
 use unanimo_messages_nats::{NatsOptions, NatsPublisher, NatsSubscriber};
 
-use crate::outcomes::{publish, publish_until};
+use crate::outcomes::{outcome, publish, publish_until};
 use crate::passwords::{wait_for_delivery, wait_for_error};
 use crate::server::{create_stream, options};
 use crate::support::{fresh_folder, message};
@@ -54,7 +54,7 @@ async fn tls_authenticates_servers_and_clients() {
             certificates: Some(root_folder.join(folder)),
             ..options(&format!("{url}:{port}"))
         });
-        let outcome = publisher.publish(&message("orders", "a", 1)).await;
+        let outcome = outcome(&publisher, &message("orders", "a", 1)).await;
         outcome.err().map(|error| error.to_string()).unwrap_or_default()
     };
     let error = publish("tls://localhost", "trusted").await;

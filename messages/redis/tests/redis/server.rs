@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use local_processes::RedisServer;
 use redis::{AsyncConnectionConfig, RedisError, Value};
-use unanimo_messages_redis::{RedisOptions, Start};
+use unanimo_messages::Subscriber as _;
+use unanimo_messages_redis::{RedisOptions, RedisSubscriber, Start};
 
-use crate::support::{TIMEOUT, fresh_folder};
+use crate::support::{TIMEOUT, fresh_folder, is_late};
 
 /// The server of most tests. It ends with this process.
 pub(crate) static SERVER: LazyLock<RedisServer> =
@@ -44,4 +45,17 @@ pub(crate) async fn run(url: &str, command: &str) -> Result<Value, RedisError> {
         command.arg(word);
     }
     command.query_async(&mut connection).await
+}
+
+/// Opens a subscriber's connection for acknowledgements in advance, because a stalled disk would time out its handshake.
+pub(crate) async fn connect_for_acknowledgements(subscriber: &mut RedisSubscriber) {
+    let connecting = async {
+        // The server refuses an empty acknowledgement, and keeps the connection.
+        while subscriber
+            .acknowledge(Vec::new())
+            .await
+            .is_err_and(|error| is_late(&error.to_string()))
+        {}
+    };
+    tokio::time::timeout(TIMEOUT, connecting).await.unwrap();
 }
