@@ -32,7 +32,7 @@ impl Metrics {
         describe_gauge!(
             OLDEST,
             Unit::Seconds,
-            "Time since this process first listed the oldest of them; 0 if there is none. An XA branch keeps its locks."
+            "Time since this process first listed the oldest reservation or prepared XA branch, or 0. An XA branch keeps its locks."
         );
         describe_gauge!(
             LOST,
@@ -42,7 +42,7 @@ impl Metrics {
         describe_gauge!(
             REAPPEARED,
             Unit::Count,
-            "Ended promises that the server has again. Anything but zero is an alarm."
+            "Ended promises that have reappeared at the server. Anything but zero is an alarm."
         );
         let name = participant.to_string();
         let metrics = Self {

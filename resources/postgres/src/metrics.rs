@@ -32,7 +32,7 @@ impl Metrics {
         describe_gauge!(
             OLDEST,
             Unit::Seconds,
-            "Age of the oldest of them; 0 if there is none. If prepared, it keeps its locks, and VACUUM cannot remove rows deleted since."
+            "Age of the oldest prepared transaction or reservation, or 0. A prepared transaction keeps its locks, and holds back VACUUM."
         );
         describe_gauge!(
             LOST,
@@ -42,7 +42,7 @@ impl Metrics {
         describe_gauge!(
             REAPPEARED,
             Unit::Count,
-            "Transactions that the server keeps prepared, and that no process ends. Anything but zero is an alarm."
+            "Orphaned prepared transactions or reservations. Anything but zero is an alarm."
         );
         let name = participant.to_string();
         let metrics = Self {
@@ -60,7 +60,7 @@ impl Metrics {
         clippy::cast_precision_loss,
         reason = "a gauge is a float, and counts stay far below 2^53"
     )]
-    pub(crate) fn show(&self, prepared: usize, oldest: Duration, lost: usize, reappeared: usize) {
+    pub(crate) fn set(&self, prepared: usize, oldest: Duration, lost: usize, reappeared: usize) {
         self.prepared.set(prepared as f64);
         self.oldest.set(oldest.as_secs_f64());
         self.lost.set(lost as f64);

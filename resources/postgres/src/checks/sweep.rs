@@ -53,7 +53,7 @@ impl<D: Driver> PromiseSweep<D> {
         }
         let lost = self.count_lost(before, &open).await?;
         let oldest = open.iter().map(|one| one.age).max().unwrap_or_default();
-        self.metrics.show(open.len(), oldest, lost, reappeared);
+        self.metrics.set(open.len(), oldest, lost, reappeared);
         Ok(())
     }
 
