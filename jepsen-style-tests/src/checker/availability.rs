@@ -11,20 +11,21 @@ use crate::nemesis::InjectedFault;
 /// Recovery time starts when the cause of the fault is removed, not when the harness sees a healthy cluster. A run does not
 /// start the next fault until a transaction has committed or the wait for a commit has timed out.
 ///
-/// While one node is unavailable, most clients have to receive answers: an operation unanswered for 2 s counts as hanging, and
-/// only many hanging clients are a violation. Not covered: a few hanging clients, and clients that wait for a store's lock, which a
-/// branch in doubt may hold (`in-doubt` bounds that time). Even if lock conflicts abort all operations, that is not an outage, because the
-/// cluster still decides.
+/// While one node is unavailable, at most 1% of 100 or more operations may have an unknown outcome, and most clients must not hang. A
+/// client hangs if its operation has been unanswered for 2 s when the fault ends.
+///
+/// Not covered: a few hanging clients, and clients that wait for a store's lock, which a branch in doubt may hold (`in-doubt` bounds that
+/// time). Even if lock conflicts abort all operations, that is not an outage, because the cluster still decides.
 pub(super) struct Availability;
 
 /// Grace period after the loss of a node: an election takes about a second, and then clients have to find the new leader.
 const ELECTION_MS: u64 = 3_000;
 /// Progress during a fault is checked only if the fault lasts at least this long beyond `ELECTION_MS`.
 const MIN_INTERVAL_MS: u64 = 1_500;
-/// An operation that is unanswered for this long counts as hanging. After the election, hardly any takes 1 s, even on a busy machine.
+/// An operation that is unanswered for this long counts as hanging. After the election, operations rarely take 1 s, even on a busy machine.
 const HANG_MS: u64 = 2_000;
 /// At most one client in this many may hang.
-const ONE_IN: u64 = 4;
+const CLIENTS_PER_HANGING_CLIENT: u64 = 4;
 /// Maximum time from the end of a fault to the next commit. A branch in doubt inquires at least every few seconds.
 const RECOVERY_MS: u64 = 10_000;
 /// Additional time if processes have to restart, which takes seconds on a busy machine.
@@ -138,13 +139,13 @@ fn check_progress(fault: &InjectedFault, case: &Case<'_>, commits: &[u64], findi
     // Failed operations are refusals with a reason, mostly by stores. An outage shows as operations without an answer.
     if asked >= 100 && unknown * 100 > asked {
         let what = format!(
-            "{}: {unknown} of {asked} operations got no answer from 3 s after it",
+            "{}: {unknown} of {asked} operations had an unknown outcome during the fault, excluding its first 3 s",
             fault.what
         );
         findings.violate("unavailable", what, None);
     }
     let clients = served.union(&hanging).count() as u64;
-    if hanging.len() as u64 * ONE_IN > clients {
+    if hanging.len() as u64 * CLIENTS_PER_HANGING_CLIENT > clients {
         let what = format!(
             "{}: at its end {} of {clients} clients had been waiting for 2 s or longer",
             fault.what,

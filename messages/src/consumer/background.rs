@@ -18,7 +18,7 @@ use crate::sql::BoxError;
 /// Interval at which a process looks for blocked keys that are due for a retry.
 const RETRY_EVERY: Duration = Duration::from_secs(1);
 
-/// Interval of clean-ups. The first one is delayed by as much, because after a long outage the broker first redelivers old messages, and
+/// Interval of clean-ups. The first one is delayed, too, because after a long outage the broker first redelivers old messages, and
 /// the inbox needs their marks to recognize them.
 const CLEAN_UP_EVERY: Duration = Duration::from_secs(3600);
 
@@ -117,7 +117,7 @@ pub(super) async fn run_cleanup_loop<D: Database>(work: Arc<Work<D>>) {
     // Separate from `work.database`: a successful call that does not use this table would otherwise log the end of the outage.
     let window_outage = Outage::new(
         work.inbox.consumer(),
-        "cannot store the inbox's retention window (consumer_tables), so its marks may be forgotten early; retrying",
+        "cannot store the inbox's retention window (consumer_tables), so its marks may be deleted early; retrying",
     );
     while window_outage
         .note(work.queue.keep_marks(&work.inbox).await)

@@ -50,7 +50,7 @@ impl MariaDbBank {
         let server = loop {
             match MariaDb::connect(url, participant).await {
                 Err(ConnectError::Connection(error)) if Instant::now() < deadline => {
-                    tracing::warn!(%error, "MariaDB does not answer; retrying");
+                    tracing::warn!(%error, "cannot connect to MariaDB; retrying");
                     sleep(RETRY_EVERY).await;
                 }
                 connected => break connected?,

@@ -41,7 +41,7 @@ impl PostgresBank {
         let postgres = loop {
             match Postgres::connect(url, participant).await {
                 Err(ConnectError::Connection(error)) if Instant::now() < deadline => {
-                    tracing::warn!(%error, "PostgreSQL does not answer; retrying");
+                    tracing::warn!(%error, "cannot connect to PostgreSQL; retrying");
                     sleep(RETRY_EVERY).await;
                 }
                 connected => break connected?,
@@ -222,7 +222,7 @@ async fn check(sql: &Sql, account: AccountId, at_least: Cents) -> Result<Vote, B
 
 /// Reads the sum of all accounts. The table's lock waits for prepared transfers, blocks new ones, and is held until the decision.
 async fn audit(sql: &Sql) -> Result<Vote, BoxError> {
-    // Shorter than the timeout of transfers, so that the audit fails first.
+    // Shorter than the lock timeout of transfers, so that the audit fails first.
     let lock = "set local lock_timeout = '250ms'; lock table accounts in share mode";
     sql.client().batch_execute(lock).await?;
     let insert = "insert into audits select $1::text::uuid, coalesce(sum(balance_cents), 0) from accounts";

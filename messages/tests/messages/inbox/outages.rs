@@ -283,7 +283,7 @@ async fn a_missing_windows_table_is_not_reported_as_an_outage() {
     );
     let running = tokio::spawn(consumer.run(handler, pending()));
     let logged = |event| log::lines(&["consumer=windowless", event]);
-    wait_until("a warning", async || logged("may be forgotten early") > 0).await;
+    wait_until("a warning", async || logged("may be deleted early") > 0).await;
     world
         .run("alter table windows rename to unanimo_inbox_windows")
         .await;
