@@ -1,4 +1,4 @@
-//! Keeps this node listed at the address that its configuration gives it.
+//! Reconciles this node's address in the membership with its configuration.
 //!
 //! A node that has moved is listed at its old address, even in its own log. It asks the leader to correct the address, and the leader
 //! checks that the node runs there. Until then, nodes reach each other at their configured addresses, so all nodes can move at the same
@@ -22,8 +22,8 @@ use crate::raft::{AddressMismatch, NodeId};
 /// Timeout of the `AddNode` call, during which the leader checks the node and changes the membership.
 const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// Backoff between two calls.
-const SHORTEST_BACKOFF: Duration = Duration::from_millis(500);
-const LONGEST_BACKOFF: Duration = Duration::from_secs(60);
+const MIN_BACKOFF: Duration = Duration::from_millis(500);
+const MAX_BACKOFF: Duration = Duration::from_secs(60);
 /// How often a node without a leader asks the other nodes at which address they list it.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -70,7 +70,7 @@ impl OwnAddress {
     /// Asks the leader to correct the address whenever it is wrong. Returns with the reason if this node is a copy.
     async fn keep_listed(&self) -> String {
         let address = &self.local().address;
-        let mut backoff = SHORTEST_BACKOFF;
+        let mut backoff = MIN_BACKOFF;
         loop {
             let mismatch = self.nodes.replica.until_address_mismatch().await;
             match self.correct(&mismatch).await {
@@ -84,12 +84,12 @@ impl OwnAddress {
                     reason,
                 }) => return reason,
                 Err(Refusal { reason, .. }) => {
-                    tracing::warn!(listed = mismatch.listed, address, error = reason, retry_in = ?backoff, "the cluster lists this node at another address than its configuration");
+                    tracing::warn!(listed = mismatch.listed, address, error = reason, retry_in = ?backoff, "cannot update this node's address in the membership; retrying");
                 }
             }
             // Backs off after a success, too, because the mismatch lasts until this node's log has the change.
             sleep(backoff).await;
-            backoff = (backoff * 2).min(LONGEST_BACKOFF);
+            backoff = (backoff * 2).min(MAX_BACKOFF);
         }
     }
 

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use crate::cluster::{TestCluster, eventually, new_transaction, registration, undisturbed, until_known};
+use crate::cluster::{TestCluster, eventually, new_transaction, registration, retry_if_slow, until_known};
 use crate::python::python_with;
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
@@ -155,7 +155,7 @@ async fn a_grpcio_participant_stays_connected_while_idle_and_a_dead_connection_i
     .await;
 
     // Simulates a firewall that drops idle connections silently. The next call must detect that soon.
-    undisturbed(Duration::from_secs(4), async || {
+    retry_if_slow(Duration::from_secs(4), async || {
         network.cut_up_to.send_replace(network.connections());
         (commit(&cluster).await, ())
     })

@@ -407,7 +407,7 @@ fn errors_name_the_cause_and_the_remedy() {
     fs::copy(other.file("node-1/tls.crt"), folder.file("authority/ca.crt")).unwrap();
     let refused = folder.run_err("node 2");
     assert!(
-        refused.contains("`unanimo cert init` has not made it"),
+        refused.contains("it was not created by `unanimo cert init`"),
         "{refused}"
     );
     assert!(!folder.file("node-2").exists());

@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use crate::cluster::{
-    ReceivedMessage, TIMEOUT, TestCluster, TestParticipant, new_transaction, submit_request, undisturbed,
+    ReceivedMessage, TIMEOUT, TestCluster, TestParticipant, new_transaction, retry_if_slow, submit_request,
     until_known,
 };
 use futures::future::join_all;
@@ -127,7 +127,7 @@ async fn shutdown_does_not_wait_for_clients_to_close_their_streams() {
     let a = TestParticipant::start(&cluster, "a").await;
     // Stops a follower, because a leader would first hand over the leadership, which may take as long as the shutdown timeout for streams.
     let follower = (cluster.leader().await + 1) % 3;
-    undisturbed(Duration::from_secs(4), async || {
+    retry_if_slow(Duration::from_secs(4), async || {
         let took = time_to_stop(&mut cluster, follower, &a).await;
         cluster.start_node(follower);
         (took, ())

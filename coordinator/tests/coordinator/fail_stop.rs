@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use crate::cluster::{
     TIMEOUT, TestCluster, TestParticipant, eventually, free_port, listen, new_transaction, registration,
-    submit_request, undisturbed,
+    retry_if_slow, submit_request,
 };
 use crate::disk_faults::{FailingCalls, SmallDisk};
 use tempfile::TempDir;
@@ -326,7 +326,7 @@ const EXIT_LIMIT: Duration = Duration::from_secs(4);
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_whose_fsync_fails_exits_and_confirms_nothing_more() {
     let expected_texts = ["raft log could not sync", "Input/output error"];
-    undisturbed(EXIT_LIMIT, async || {
+    retry_if_slow(EXIT_LIMIT, async || {
         time_to_exit_after_failure("fdatasync", &expected_texts).await
     })
     .await;
@@ -335,7 +335,7 @@ async fn a_node_whose_fsync_fails_exits_and_confirms_nothing_more() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_whose_writes_fail_exits_and_confirms_nothing_more() {
     let expected_texts = ["raft log could not write", "Input/output error"];
-    undisturbed(EXIT_LIMIT, async || {
+    retry_if_slow(EXIT_LIMIT, async || {
         time_to_exit_after_failure("pwrite64", &expected_texts).await
     })
     .await;

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use crate::cluster::{
-    ReceivedMessage, TestCluster, TestParticipant, eventually, new_transaction, request_hash, submit_request,
-    undisturbed, until_known,
+    ReceivedMessage, TestCluster, TestParticipant, eventually, new_transaction, request_hash, retry_if_slow,
+    submit_request, until_known,
 };
 use tonic::{Code, Status};
 use unanimo_core::{Decision, TransactionId, Vote};
@@ -289,7 +289,7 @@ async fn submit_is_idempotent_and_a_mismatched_request_is_refused() {
     );
     let (first, other) = ([(&a, "x"), (&b, "y")], [(&a, "other")]);
     // The scenario is repeated after a stall, because the coordinator then retries a Prepare, or a new leader runs the other request.
-    let (t, one, two, rival) = undisturbed(Duration::from_secs(2), async || {
+    let (t, one, two, rival) = retry_if_slow(Duration::from_secs(2), async || {
         cluster.leader().await;
         let (begun, t) = (Instant::now(), new_transaction());
         a.change(|a| a.vote = None);

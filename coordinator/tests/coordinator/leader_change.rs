@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use crate::cluster::{
-    ReceivedMessage, SubmitAnswer, TestCluster, TestParticipant, eventually, new_transaction, submit_request,
-    undisturbed,
+    ReceivedMessage, SubmitAnswer, TestCluster, TestParticipant, eventually, new_transaction, retry_if_slow,
+    submit_request,
 };
 use tokio::task::JoinSet;
 use tonic::Status;
@@ -84,7 +84,7 @@ const DRAIN: Duration = Duration::from_secs(2);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stopping_leader_drains_voting_transactions_and_refuses_new_ones() {
-    let (refusal, reply) = undisturbed(DRAIN, stop_the_leader_while_voting).await;
+    let (refusal, reply) = retry_if_slow(DRAIN, stop_the_leader_while_voting).await;
     assert_eq!(reason_of(&refusal), Some(ErrorReason::NoLeader), "{refusal}");
     let outcome = reply.unwrap().into_inner().outcome;
     assert_eq!(
@@ -130,7 +130,7 @@ async fn stop_the_leader_while_voting() -> (Duration, (Status, SubmitAnswer)) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_outcome_is_unknown_when_a_leader_stops_under_load() {
-    let errors = undisturbed(DRAIN, stop_the_leader_under_load).await;
+    let errors = retry_if_slow(DRAIN, stop_the_leader_under_load).await;
     assert!(errors.is_empty(), "{errors:?}");
 }
 

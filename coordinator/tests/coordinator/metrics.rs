@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use crate::cluster::{
     ReceivedMessage, TestCluster, TestMetrics, TestParticipant, eventually, new_transaction, no, once,
-    request_hash, submit_request, undisturbed, until_known,
+    request_hash, retry_if_slow, submit_request, until_known,
 };
 use crate::initiator::submit_until_decided;
 use serde_json::{Value, json};
@@ -296,7 +296,7 @@ async fn transactions_are_counted_by_outcome_and_abort_reason() {
     let mut client = cluster.coordinator(0).await;
     // The scenario is repeated after a disk stall, because a call then ends with an unknown outcome, and the metrics do not count its
     // retry.
-    let (times, deltas) = undisturbed(Duration::from_secs(4), async || {
+    let (times, deltas) = retry_if_slow(Duration::from_secs(4), async || {
         let begun = Instant::now();
         let submit = async |transaction, vote| {
             a.change(|a| a.vote = Some(vote));

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use crate::cluster::{
     TestCluster, TestMetrics, TestParticipant, eventually, free_port, new_transaction, registration,
-    submit_request, undisturbed, until_known,
+    retry_if_slow, submit_request, until_known,
 };
 use crate::initiator::submit_until_decided;
 use tokio::task::JoinHandle;
@@ -86,7 +86,7 @@ fn submit(
 async fn a_participant_that_is_down_is_logged_once_with_the_cause_and_once_after_its_recovery() {
     // A vote that is missing for longer than this is overdue, which would count as a second failure.
     let overdue = Duration::from_secs(2);
-    let (last_error, recoveries) = undisturbed(overdue, recover_while_transactions_wait).await;
+    let (last_error, recoveries) = retry_if_slow(overdue, recover_while_transactions_wait).await;
     assert!(
         last_error.contains("Connection refused"),
         "the last error is kept"

@@ -9,7 +9,7 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
 use crate::authority::{Authority, Validity};
-use crate::cluster::{eventually, free_port, registration, undisturbed, until_known};
+use crate::cluster::{eventually, free_port, registration, retry_if_slow, until_known};
 use futures::{StreamExt as _, stream};
 use tempfile::TempDir;
 use tonic::transport::Channel;
@@ -339,7 +339,7 @@ async fn sighup_stops_a_node_gracefully_unless_ignored() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_second_signal_kills_a_node_that_is_stopping() {
     // After one signal the node would wait five seconds for the call in flight.
-    let ended = undisturbed(Duration::from_secs(5), signal_twice).await;
+    let ended = retry_if_slow(Duration::from_secs(5), signal_twice).await;
     assert_eq!(ended.signal(), Some(15));
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crate::cluster::{
     Attempts, ReceivedMessage, TIMEOUT, TestCluster, TestParticipant, eventually, new_transaction,
-    submit_request, undisturbed,
+    retry_if_slow, submit_request,
 };
 use crate::initiator::submit_until_decided;
 use tokio::task::JoinSet;
@@ -104,7 +104,7 @@ async fn without_redeliveries(mut scenario: impl AsyncFnMut() -> usize) {
 async fn an_unreachable_member_gets_few_calls_and_its_backlog_drains_quickly() {
     // The periodic sweep alone would exceed this limit, because it redelivers only a part of the decisions every two seconds.
     let limit = Duration::from_secs(20);
-    without_redeliveries(async || undisturbed(limit, deliver_after_an_outage).await).await;
+    without_redeliveries(async || retry_if_slow(limit, deliver_after_an_outage).await).await;
 }
 
 /// Returns how long a member needs to receive all decisions after its outage, and how many decisions the other member received twice.

@@ -3,8 +3,8 @@
 use std::time::{Duration, Instant};
 
 use crate::cluster::{
-    ReceivedMessage, TestCluster, TestParticipant, eventually, new_transaction, no, submit_request,
-    undisturbed, until_known,
+    ReceivedMessage, TestCluster, TestParticipant, eventually, new_transaction, no, retry_if_slow,
+    submit_request, until_known,
 };
 use unanimo_core::{AbortReason, Decision, TransactionId};
 use unanimo_proto::v1::{self, aborted::Later};
@@ -44,7 +44,7 @@ async fn all_yes_commits_and_every_node_knows_it() {
         TestParticipant::start(&cluster, "a").await,
         TestParticipant::start(&cluster, "b").await,
     );
-    let (t, received) = undisturbed(STALL, async || {
+    let (t, received) = retry_if_slow(STALL, async || {
         // Any node serves any call.
         let follower = (cluster.leader().await + 1) % 3;
         let (begun, t) = (Instant::now(), new_transaction());
@@ -87,7 +87,7 @@ async fn one_no_aborts_the_others_with_its_reason() {
         reason: "insufficient funds".to_owned(),
     };
     let aborted = Decision::Abort(reason);
-    let (t, received) = undisturbed(STALL, async || {
+    let (t, received) = retry_if_slow(STALL, async || {
         cluster.leader().await;
         let (begun, t) = (Instant::now(), new_transaction());
         let result = cluster.submit_at(0, t, &[(&a, ""), (&b, "")]).await.unwrap();

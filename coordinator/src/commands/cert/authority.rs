@@ -98,7 +98,7 @@ impl Authority {
             .strip_prefix(&format!("CN={COMMON_NAME},O="));
         let cluster = cluster.and_then(|cluster| ClusterId::new(cluster).ok());
         let cluster = cluster.ok_or_else(|| {
-            let remedy = "`unanimo cert init` has not made it; use the tools of its authority, and see docs/security.md";
+            let remedy = "it was not created by `unanimo cert init`; use the tools of its authority, and see docs/security.md";
             bad(&file, remedy.to_owned())
         })?;
         // The library's message could quote the key.

@@ -1,4 +1,4 @@
-//! Backups of a cluster, and new clusters that continue with the state of a lost one.
+//! Backup, restore and disaster recovery of a cluster.
 
 mod backup_file;
 mod error;
@@ -46,7 +46,7 @@ pub enum RecoveryCommand {
         #[arg(long)]
         accept_loss: bool,
     },
-    /// Decide transactions that the lost cluster may have decided, and that their members cannot decide.
+    /// Resolve in-doubt transactions whose decision may have been lost with the cluster.
     Resolve {
         /// The decision to record, as known from other members or from the initiators.
         decision: OperatorDecision,

@@ -1,7 +1,7 @@
 //! Transactions as a node reports them to operators.
 //!
 //! Every node reports the decisions in its table and the inquiries that it has received. The leader also queries the tasks of active
-//! transactions. A query for a single transaction also calls the members whose replies are missing.
+//! transactions, and for a single transaction it calls the members whose replies are missing.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -33,7 +33,7 @@ pub(crate) struct KnownTransaction {
 }
 
 pub(crate) enum TransactionState {
-    /// Votes are missing. `remaining` is the time until their deadline.
+    /// Votes are missing. `remaining` is the time until the voting deadline.
     Voting {
         remaining: Duration,
     },

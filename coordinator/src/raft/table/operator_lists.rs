@@ -39,7 +39,7 @@ impl OperatorLists {
         self.revoked.contains_key(serial)
     }
 
-    /// The entries of the audit trail with this outcome.
+    /// The ids of the audit entries with this outcome.
     pub(in crate::raft) fn audited(&self, outcome: CommandOutcome) -> BTreeSet<AuditId> {
         let entries = self.audited.iter().filter(|id| id.outcome == outcome);
         entries.copied().collect()

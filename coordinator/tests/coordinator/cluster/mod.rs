@@ -76,7 +76,7 @@ impl Attempts {
 
 /// Repeats a scenario until one run takes less than `limit`, and returns that run's result. A stall of the machine thus only costs a retry,
 /// while a scenario that is always slow fails the test.
-pub(crate) async fn undisturbed<T>(limit: Duration, mut scenario: impl AsyncFnMut() -> (Duration, T)) -> T {
+pub(crate) async fn retry_if_slow<T>(limit: Duration, mut scenario: impl AsyncFnMut() -> (Duration, T)) -> T {
     let mut attempts = Attempts::start();
     loop {
         let (took, result) = scenario().await;
