@@ -45,6 +45,16 @@ impl Product for Postgres {
         }
         server.spawn(command, PostgresServer::is_ready)
     }
+
+    fn clean_up(server: &PostgresServer) -> Result<(), ServerError> {
+        // Only a killed server leaves this file.
+        if !server.data().join("postmaster.pid").exists() {
+            return Ok(());
+        }
+        // Like a start, this mode of PostgreSQL 15 and later frees the previous server's shared memory. It exits without a recovery.
+        let mut check = server.command(Self::PROGRAM);
+        run(Self::PROGRAM, check.args(["--check", "-D"]).arg(server.data()))
+    }
 }
 
 impl PostgresServer {
@@ -207,6 +217,23 @@ fn grant_search(folder: &Path) -> io::Result<()> {
 mod tests {
     use super::*;
     use crate::process_tree::{children_of, is_running};
+
+    #[test]
+    fn dropping_a_killed_server_frees_its_shared_memory() {
+        let temporary = tempfile::tempdir().unwrap();
+        let mut server = PostgresServer::start(&temporary.path().join("server"), &[]).unwrap();
+        let maps = fs::read_to_string(format!("/proc/{}/maps", server.process().unwrap())).unwrap();
+        let mut words = maps.split_whitespace();
+        let segment = Path::new(
+            words
+                .find(|word| word.starts_with("/dev/shm/PostgreSQL."))
+                .unwrap(),
+        );
+        server.kill().unwrap();
+        assert!(segment.exists());
+        drop(server);
+        assert!(!segment.exists());
+    }
 
     #[test]
     fn a_killed_server_restarts_and_drop_removes_its_folder() {

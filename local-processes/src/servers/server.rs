@@ -40,6 +40,11 @@ pub trait Product: Sized {
 
     /// Starts the programs of a server that is not running, and waits until it accepts connections.
     fn launch(server: &mut Server<Self>) -> Result<(), ServerError>;
+
+    /// Frees the resources that a killed server has left outside of its folder. Called when the server is dropped.
+    fn clean_up(_server: &Server<Self>) -> Result<(), ServerError> {
+        Ok(())
+    }
 }
 
 /// A server for this process alone, running or not. Dropping it ends the server and removes its folder, unless
@@ -235,6 +240,9 @@ impl<P: Product> Drop for Server<P> {
     fn drop(&mut self) {
         if let Err(error) = self.shut_down(P::END) {
             tracing::error!(program = P::PROGRAM, %error, "cannot shut down the server");
+        }
+        if let Err(error) = P::clean_up(self) {
+            tracing::warn!(program = P::PROGRAM, %error, "cannot clean up after the killed server");
         }
         if self.keeps_folder {
             return;
