@@ -52,12 +52,14 @@ impl Statement {
             (Dialect::Postgres, Some(text)) => text
                 .get_or_init(|| format!("{} returning {FORCE_SYNCHRONOUS_COMMIT}", self.postgres))
                 .as_str(),
-            (Dialect::MariaDb, _) => self.mariadb.get_or_init(|| without_numbers(self.mariadb_source)),
+            (Dialect::MariaDb, _) => self.mariadb.get_or_init(|| for_mariadb(self.mariadb_source)),
         }
     }
 }
 
-fn without_numbers(statement: &str) -> String {
+/// Translates the placeholders, and the lock mode that MariaDB lacks.
+fn for_mariadb(statement: &str) -> String {
+    let statement = statement.replace(" for no key update", " for update");
     let mut parts = statement.split('$');
     let first = parts.next().unwrap_or_default();
     let rest = parts.map(|part| part.trim_start_matches(|digit: char| digit.is_ascii_digit()));

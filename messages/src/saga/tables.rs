@@ -81,18 +81,12 @@ const INSERT_MARIADB: &str = "insert into unanimo_sagas (saga, id, status, step,
 /// duplicate `begin` neither blocks a step nor deadlocks with it.
 macro_rules! lock {
     ($condition:literal, $wait:literal) => {
-        Statement::per_dialect(
-            lock!($condition, " for no key update", $wait),
-            lock!($condition, " for update", $wait),
-        )
-    };
-    ($condition:literal, $mode:literal, $wait:literal) => {
-        concat!(
+        Statement::new(concat!(
             "select id, status, step, since, revision, effects, reason, state from unanimo_sagas where ",
             $condition,
-            $mode,
+            " for no key update",
             $wait
-        )
+        ))
     };
 }
 
