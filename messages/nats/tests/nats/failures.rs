@@ -11,7 +11,7 @@ use unanimo_messages_nats::{NatsOptions, NatsPublisher, NatsSubscriber, Start};
 
 use crate::log;
 use crate::outcomes::{assert_failure, publish, refusal, subscription_refusal};
-use crate::server::{SERVER, create_stream, create_stream_as, options, receive_after_failures};
+use crate::server::{SERVER, connect, create_stream, create_stream_as, options, receive_after_failures};
 use crate::support::{TIMEOUT, fresh_folder, message, next_delivery, number, receive};
 
 async fn refused_subscription(options: NatsOptions, topic: &str, name: &str) -> (bool, String) {
@@ -79,11 +79,7 @@ async fn a_full_stream_takes_messages_when_it_has_room() {
 #[tokio::test]
 async fn a_duplicate_without_a_sequence_number_is_not_confirmed() {
     let url = SERVER.url();
-    let stream = ConnectOptions::new()
-        .connection_timeout(TIMEOUT)
-        .connect(&url)
-        .await
-        .unwrap();
+    let stream = connect(&url).await;
     let mut requests = stream.subscribe("unstored").await.unwrap();
     // Waits for an echo, which proves that the server has registered the subscription.
     stream.publish("unstored", "".into()).await.unwrap();
@@ -172,10 +168,7 @@ async fn errors_of_an_unusable_server_name_the_remedy() {
 #[tokio::test]
 async fn a_cluster_without_a_leader_is_not_reported_as_disabled() {
     let server = NatsServer::start(&fresh_folder(), &[("jetstream", "disabled")]).unwrap();
-    let connecting = ConnectOptions::new()
-        .connection_timeout(TIMEOUT)
-        .connect(server.url());
-    let cluster = connecting.await.unwrap();
+    let cluster = connect(&server.url()).await;
     let mut requests = cluster.subscribe("$JS.API.STREAM.NAMES").await.unwrap();
     // Waits for an echo, which proves that the server has registered the subscription.
     cluster.publish("$JS.API.STREAM.NAMES", "".into()).await.unwrap();
@@ -287,11 +280,7 @@ async fn an_unreadable_message_is_delivered_as_such() {
     let (url, topic) = (SERVER.url(), "foreign");
     create_stream(&url, topic, Config::default()).await;
     let mut subscriber = NatsSubscriber::new(options(&url), topic, "billing");
-    let client = ConnectOptions::new()
-        .connection_timeout(TIMEOUT)
-        .connect(&url)
-        .await
-        .unwrap();
+    let client = connect(&url).await;
     client.publish(topic, "hello".into()).await.unwrap();
     client.flush().await.unwrap();
     // After a stall the acknowledgement fails, and the message is redelivered.
@@ -313,8 +302,7 @@ async fn an_unreadable_message_is_delivered_as_such() {
 #[tokio::test]
 async fn an_unreadable_message_of_a_recreated_stream_has_a_new_id() {
     let (url, topic) = (SERVER.url(), "recreated");
-    let connecting = ConnectOptions::new().connection_timeout(TIMEOUT).connect(&url);
-    let mut jetstream = async_nats::jetstream::new(connecting.await.unwrap());
+    let mut jetstream = async_nats::jetstream::new(connect(&url).await);
     jetstream.set_timeout(TIMEOUT);
     let mut ids = Vec::new();
     for _ in 0..2 {

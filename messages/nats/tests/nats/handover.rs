@@ -15,7 +15,7 @@ use crate::log;
 use crate::network::TcpProxy;
 use crate::outcomes::publish;
 use crate::promises;
-use crate::server::{SERVER, create_stream, options, redelivering};
+use crate::server::{SERVER, connect, create_stream, options, redelivering};
 use crate::support::{TIMEOUT, message, receive};
 
 #[tokio::test]
@@ -41,11 +41,7 @@ async fn a_late_acknowledgement_of_the_former_reader_does_not_reorder() {
     let mut next = NatsSubscriber::new(redelivering(&url), topic, "billing");
     publish(&publisher, &message(topic, "a", 2)).await;
     // Waits until message 0 is redelivered, and meanwhile keeps extending the deadline of message 1.
-    let client = async_nats::ConnectOptions::new()
-        .connection_timeout(TIMEOUT)
-        .connect(&url)
-        .await
-        .unwrap();
+    let client = connect(&url).await;
     while info().await.delivered.consumer_sequence < delivered + 2 {
         let second = "$JS.ACK.handover.billing.1.2.2.0.0";
         client.publish(second, "+WPI".into()).await.unwrap();
@@ -82,11 +78,7 @@ async fn a_second_process_stands_by_without_a_pull_request() {
     let mut first = NatsSubscriber::new(options(&url), topic, "billing");
     publish(&NatsPublisher::new(options(&url)), &message(topic, "a", 0)).await;
     promises::settle(0, &mut first).await;
-    let client = async_nats::ConnectOptions::new()
-        .connection_timeout(TIMEOUT)
-        .connect(&url)
-        .await
-        .unwrap();
+    let client = connect(&url).await;
     let subject = "$JS.API.CONSUMER.MSG.NEXT.standby.billing";
     // A single long request replaces the first reader, whose renewals would count as requests of the second process.
     drop(first);

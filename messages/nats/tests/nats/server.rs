@@ -62,3 +62,9 @@ pub(crate) async fn receive_after_failures(subscriber: &mut NatsSubscriber) -> D
     };
     timeout(TIMEOUT, receiving).await.unwrap()
 }
+
+/// Opens the test's own connection, with a timeout that outlasts a stalled disk.
+pub(crate) async fn connect(url: &str) -> async_nats::Client {
+    let connecting = ConnectOptions::new().connection_timeout(TIMEOUT).connect(url);
+    connecting.await.unwrap()
+}

@@ -10,7 +10,7 @@ use unanimo_messages_redis::{RedisPublisher, RedisSubscriber};
 
 use crate::outcomes::publish;
 use crate::promises;
-use crate::server::{SERVER, connect_for_acknowledgements, options, redelivering, run};
+use crate::server::{SERVER, acknowledge, options, redelivering, run};
 use crate::support::{TIMEOUT, fresh_folder, message, receive};
 
 #[tokio::test]
@@ -94,8 +94,7 @@ async fn the_deadline_of_a_slow_handler_is_extended() {
             options.redeliver_after.as_millis()
         );
         let overdue = run(&SERVER.url(), &idle).await.unwrap();
-        connect_for_acknowledgements(&mut subscriber).await;
-        subscriber.acknowledge(vec![delivery.receipt]).await.unwrap();
+        acknowledge(&mut subscriber, delivery.receipt).await;
         if overdue == Value::Array(Vec::new()) {
             return;
         }

@@ -9,12 +9,12 @@ use redis::from_redis_value;
 use tokio::io::{copy, copy_bidirectional};
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::timeout;
-use unanimo_messages::{Message, Publisher as _, Subscriber as _};
+use unanimo_messages::{Message, Publisher as _};
 use unanimo_messages_redis::{RedisOptions, RedisPublisher, RedisSubscriber, Start};
 
 use crate::log;
 use crate::outcomes::{assert_failure, publish, publish_until, refusal, subscription_refusal};
-use crate::server::{SERVER, connect_for_acknowledgements, options, redelivering, run};
+use crate::server::{SERVER, acknowledge, options, redelivering, run};
 use crate::support::{TIMEOUT, fresh_folder, message, next_delivery, number, receive};
 
 async fn refused_subscription(options: RedisOptions, topic: &str) -> (bool, String) {
@@ -143,8 +143,7 @@ async fn a_new_group_on_a_nonempty_stream_needs_a_start_option() {
     let mut subscriber = RedisSubscriber::new(options(&url), topic, "billing");
     let delivery = receive(&mut subscriber).await;
     assert_eq!(number(&delivery), 1);
-    connect_for_acknowledgements(&mut subscriber).await;
-    subscriber.acknowledge(vec![delivery.receipt]).await.unwrap();
+    acknowledge(&mut subscriber, delivery.receipt).await;
 
     let mut next = options(&url);
     next.start = Some(Start::Next);
@@ -213,8 +212,7 @@ async fn an_unreadable_message_is_delivered_as_such() {
     let unreadable = delivery.message.unwrap_err();
     assert_eq!((&*unreadable.id, &*unreadable.payload), ("5-1", &b"hello"[..]));
     assert!(unreadable.reason.contains("ce-id"), "{unreadable}");
-    connect_for_acknowledgements(&mut subscriber).await;
-    subscriber.acknowledge(vec![delivery.receipt]).await.unwrap();
+    acknowledge(&mut subscriber, delivery.receipt).await;
     let publisher = RedisPublisher::new(options(&url));
     publish(&publisher, &message(topic, "a", 2)).await;
     assert_eq!(number(&receive(&mut subscriber).await), 2);
@@ -316,8 +314,7 @@ async fn order_after_lost_reply(topic: &str, second: SecondMessage) -> Vec<usize
     }
     let mut received = vec![number(&delivery)];
     while number(&delivery) < 4 {
-        connect_for_acknowledgements(&mut subscriber).await;
-        subscriber.acknowledge(vec![delivery.receipt]).await.unwrap();
+        acknowledge(&mut subscriber, delivery.receipt).await;
         delivery = receive(&mut subscriber).await;
         received.push(number(&delivery));
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use local_processes::RedisServer;
 use redis::{AsyncConnectionConfig, RedisError, Value};
 use unanimo_messages::Subscriber as _;
-use unanimo_messages_redis::{RedisOptions, RedisSubscriber, Start};
+use unanimo_messages_redis::{RedisOptions, RedisReceipt, RedisSubscriber, Start};
 
 use crate::support::{TIMEOUT, fresh_folder, is_late};
 
@@ -47,8 +47,8 @@ pub(crate) async fn run(url: &str, command: &str) -> Result<Value, RedisError> {
     command.query_async(&mut connection).await
 }
 
-/// Opens a subscriber's connection for acknowledgements in advance, because a stalled disk would time out its handshake.
-pub(crate) async fn connect_for_acknowledgements(subscriber: &mut RedisSubscriber) {
+/// Acknowledges a message. First opens the connection with retries, because a stalled disk would time out its handshake.
+pub(crate) async fn acknowledge(subscriber: &mut RedisSubscriber, receipt: RedisReceipt) {
     let connecting = async {
         // The server refuses an empty acknowledgement, and keeps the connection.
         while subscriber
@@ -58,4 +58,5 @@ pub(crate) async fn connect_for_acknowledgements(subscriber: &mut RedisSubscribe
         {}
     };
     tokio::time::timeout(TIMEOUT, connecting).await.unwrap();
+    subscriber.acknowledge(vec![receipt]).await.unwrap();
 }
