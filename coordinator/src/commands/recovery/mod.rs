@@ -166,16 +166,15 @@ async fn resolve(
             decision: requested.into(),
             reason: reason.to_owned(),
         };
-        let reply = match leader.resolve_transaction(request).await {
-            Ok(reply) => reply,
-            Err(error) if decided.is_empty() => return Err(error.into()),
+        let decision = match resolve_one(leader, request).await {
+            Ok(Outcome(decision)) => decision,
+            Err(error) if decided.is_empty() => return Err(error),
             // The error may say that nothing was changed, which holds for this transaction only.
             Err(error) => {
-                let (decided, error) = (decided.join(", "), error_chain(&error));
+                let (decided, error) = (decided.join(", "), error_chain(&*error));
                 return Err(format!("{decided}; the command stopped at {transaction}: {error}").into());
             }
         };
-        let Outcome(decision) = Outcome::try_from(reply.outcome)?;
         let outcome = format!("{transaction} is {}", decision.outcome());
         decided.push(outcome.clone());
         match decision.is_commit() == commits {
@@ -191,4 +190,12 @@ async fn resolve(
         false => ". The other transactions are decided as requested",
     };
     Err(format!("an earlier decision stands: {}{others}", refused.join(", ")).into())
+}
+
+async fn resolve_one(
+    leader: &Operator,
+    request: ResolveTransactionRequest,
+) -> Result<Outcome, Box<dyn Error>> {
+    let reply = leader.resolve_transaction(request).await?;
+    Ok(Outcome::try_from(reply.outcome)?)
 }
