@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use tokio::time::{sleep, timeout};
+use unanimo_core::participant::Backoff;
 use unanimo_proto::v1::{AddNodeRequest, GetStatusReply, admin_client::AdminClient};
 use unanimo_proto::{ErrorReason, describe, reason_of};
 
@@ -58,7 +59,7 @@ impl OwnAddress {
     }
 
     /// Runs as long as the node does, or until the node is found to be a copy.
-    pub(crate) async fn keep(self) {
+    pub(crate) async fn reconcile(self) {
         // Cancel safe: each branch returns only if this process must exit.
         let reason = tokio::select! {
             reason = self.keep_listed() => reason,
@@ -70,9 +71,10 @@ impl OwnAddress {
     /// Asks the leader to correct the address whenever it is wrong. Returns with the reason if this node is a copy.
     async fn keep_listed(&self) -> String {
         let address = &self.local().address;
-        let mut backoff = MIN_BACKOFF;
+        let mut backoff = Backoff::new(MIN_BACKOFF, MAX_BACKOFF);
         loop {
             let mismatch = self.nodes.replica.until_address_mismatch().await;
+            let delay = backoff.next_pause();
             match self.correct(&mismatch).await {
                 Ok(()) => tracing::info!(
                     listed = mismatch.listed,
@@ -84,12 +86,11 @@ impl OwnAddress {
                     reason,
                 }) => return reason,
                 Err(Refusal { reason, .. }) => {
-                    tracing::warn!(listed = mismatch.listed, address, error = reason, retry_in = ?backoff, "cannot update this node's address in the membership; retrying");
+                    tracing::warn!(listed = mismatch.listed, address, error = reason, retry_in = ?delay, "cannot update this node's address in the membership; retrying");
                 }
             }
             // Backs off after a success, too, because the mismatch lasts until this node's log has the change.
-            sleep(backoff).await;
-            backoff = (backoff * 2).min(MAX_BACKOFF);
+            sleep(delay).await;
         }
     }
 

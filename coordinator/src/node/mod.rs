@@ -158,7 +158,7 @@ async fn run_node(
     let server = incoming.serve(services.routes(raft)?, stopping.clone());
     let server = tokio::spawn(replica.watched("the server", server));
     tracing::info!(cluster = %config.cluster, node = %config.node, listen = config.listen, "serving");
-    let own_address = OwnAddress::new(nodes).keep();
+    let own_address = OwnAddress::new(nodes).reconcile();
     let own_address = replica.watched("the address update task", own_address);
     let own_address = AbortOnDropHandle::new(tokio::spawn(own_address));
     let node = Node {
