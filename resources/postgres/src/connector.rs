@@ -2,6 +2,8 @@
 
 use std::path::PathBuf;
 
+use tokio_postgres::config::ChannelBinding;
+
 use crate::checks::check::{ServerError, create};
 use crate::connections::connection_string::ConnectionString;
 use crate::connections::driver::Driver as _;
@@ -47,6 +49,10 @@ impl Connector {
     /// Opens a replication session. The user needs the attribute `REPLICATION`.
     pub async fn replicate(&self) -> Result<Replication, ConnectionError> {
         let config = self.target.config().await?;
+        if config.get_channel_binding() == ChannelBinding::Require {
+            let refusal = "replication does not support channel_binding=require: remove the setting";
+            return Err(ConnectionError::Server(refusal.into()));
+        }
         let tls = self.driver.tls().await?;
         let tls = tls.as_ref();
         connect_to_any(

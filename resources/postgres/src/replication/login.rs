@@ -6,7 +6,7 @@ use postgres_protocol::message::frontend;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpStream, UnixStream};
 use tokio_postgres::Config;
-use tokio_postgres::config::{ChannelBinding, Host, SslMode, TargetSessionAttrs};
+use tokio_postgres::config::{Host, SslMode, TargetSessionAttrs};
 use tokio_postgres::tls::{MakeTlsConnect, TlsConnect as _};
 use tokio_postgres_rustls::MakeRustlsConnect;
 
@@ -24,9 +24,6 @@ const SASL_FINAL: u32 = 12;
 impl Replication {
     /// Connects to the first host in `config`. Refuses a read-only server if the connection string has `target_session_attrs=read-write`.
     pub(crate) async fn connect(config: &Config, tls: Option<&MakeRustlsConnect>) -> Result<Self, BoxError> {
-        if config.get_channel_binding() == ChannelBinding::Require {
-            return Err("replication does not support channel_binding=require: remove the setting".into());
-        }
         let socket = open(config).await?;
         let name = match config.get_hosts().first() {
             Some(Host::Tcp(name)) => name.as_str(),

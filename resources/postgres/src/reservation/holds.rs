@@ -78,10 +78,7 @@ impl<R: Reservation<D::Connection>, D: Driver> Holds<R, D> {
     ///
     /// The hold may still exist, until it expires.
     pub async fn release(&self, hold: &HoldId) -> Result<bool, ResourceError> {
-        Ok(self
-            .reservations
-            .release_hold(hold, ReleaseCause::Request)
-            .await??)
+        self.reservations.release_hold(hold, ReleaseCause::Request).await
     }
 
     async fn reserve(
@@ -237,19 +234,13 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
         };
         let release = |hold: HoldId| {
             let reservations = self.clone();
-            async move {
-                Ok::<bool, ResourceError>(reservations.release_hold(&hold, ReleaseCause::Expiry).await??)
-            }
+            async move { reservations.release_hold(&hold, ReleaseCause::Expiry).await }
         };
         self.database.hold_expiry().search(find, release).await
     }
 
     /// Releases a hold in a separate SQL transaction. Returns false if the hold stays.
-    async fn release_hold(
-        &self,
-        hold: &HoldId,
-        cause: ReleaseCause,
-    ) -> Result<Result<bool, Failure>, ResourceError> {
+    async fn release_hold(&self, hold: &HoldId, cause: ReleaseCause) -> Result<bool, ResourceError> {
         let (database, names) = (&self.database, &self.database.server().names);
         let mut session = database
             .sessions()
@@ -277,12 +268,12 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
         match ended.await? {
             Ok(is_released) => {
                 session.end();
-                Ok(Ok(is_released))
+                Ok(is_released)
             }
             Err(failure) => {
                 // If the rollback fails, the connection is closed, and the server rolls back.
                 let _ = session.rollback().await;
-                Ok(Err(failure))
+                Err(failure.into())
             }
         }
     }
