@@ -6,6 +6,7 @@ mod handlers;
 mod hold_expiry;
 mod idle_connections;
 mod promise_checks;
+mod sweep;
 mod wrong_setting;
 
 pub use earlier_runs::EarlierRuns;
@@ -14,6 +15,7 @@ pub use handlers::{Handlers, Ticket, is_ticket};
 pub use hold_expiry::HoldExpiry;
 pub use idle_connections::IdleConnections;
 pub use promise_checks::{count_lost, count_reappeared};
+pub use sweep::{abort_interrupted, sweep};
 pub use wrong_setting::{WrongSetting, join_settings};
 
 pub use crate::resource_manager::panic_text;

@@ -1,10 +1,10 @@
 //! Periodic check of the server: exports the number and age of the promises, and reports those that were lost or have reappeared.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use unanimo_participant::database::{count_lost, count_reappeared};
+use unanimo_participant::database::{abort_interrupted, count_lost, count_reappeared, sweep};
 use unanimo_participant::{ResourceError, TransactionId};
 
 use crate::branch::database::Database;
@@ -53,16 +53,13 @@ impl PromiseSource for XaBranches {
     }
 
     async fn abort_interrupted(&self) -> Result<(), ResourceError> {
-        let database = self.database();
-        let mut aborted = Ok(());
+        let (branches, run) = (self.database().branches(), self.database().names().incarnation);
+        let is_interrupted = |one| branches.interrupted(one).is_some();
         // Interrupted branches belong to a participant that was stopped in this process, and would keep their locks until the next start.
-        for transaction in database.branches().all_interrupted() {
-            // The participant may have retried the operation during an earlier abort of this loop.
-            if database.branches().interrupted(transaction).is_some() {
-                aborted = aborted.and(self.abort(transaction, database.names().incarnation).await);
-            }
-        }
-        aborted
+        abort_interrupted(branches.all_interrupted(), is_interrupted, |one| {
+            self.abort(one, run)
+        })
+        .await
     }
 
     async fn list(&self) -> Result<Vec<TransactionId>, ResourceError> {
@@ -87,34 +84,30 @@ pub(crate) fn spawn_sweeps(source: &Arc<impl PromiseSource>, pause: Duration) {
     let metrics = Metrics::new(&source.database().names().participant);
     let source = Arc::downgrade(source);
     tokio::spawn(async move {
-        let mut ages = PromiseAges::default();
+        let ages = PromiseAges::default();
         loop {
             tokio::time::sleep(pause).await;
             let Some(source) = source.upgrade() else {
                 return;
             };
-            if let Err(error) = sweep(&*source, &metrics, &mut ages).await {
+            // Until the participant has started, another process may own the data folder. A query would kill that process's connections.
+            if source.database().has_taken_over() {
                 let participant = &source.database().names().participant;
-                tracing::warn!(%participant, %error, "cannot abort an interrupted branch or check the promises; retrying");
+                let check = || check_promises(&*source, &metrics, &ages);
+                sweep(participant, pause, source.abort_interrupted(), check).await;
             }
         }
     });
 }
 
-async fn sweep(
+async fn check_promises(
     source: &impl PromiseSource,
     metrics: &Metrics,
-    ages: &mut PromiseAges,
+    ages: &PromiseAges,
 ) -> Result<(), ResourceError> {
     let database = source.database();
-    // Until the participant has started, another process may own the data folder. A query would kill that process's connections.
-    if !database.has_taken_over() {
-        return Ok(());
-    }
     let (participant, branches) = (&database.names().participant, database.branches());
     let mut missing = branches.promised();
-    // Returned last, because one stuck branch must not freeze the metrics.
-    let aborted = source.abort_interrupted().await;
     let listed: BTreeSet<TransactionId> = source.list().await?.into_iter().collect();
     missing.retain(|one| !listed.contains(one));
     let is_lost =
@@ -124,22 +117,26 @@ async fn sweep(
     let reappeared =
         count_reappeared(participant, listed.iter().copied(), is_known, source.list_own()).await?;
     metrics.set(listed.len(), ages.update(&listed), lost, reappeared);
-    aborted
+    Ok(())
 }
 
 /// When a sweep first listed each promise. `XA RECOVER` gives no time, and the timestamp in an id may be far older than the promise: the
 /// request may be a retry, or the initiator's clock may lag.
 #[derive(Default)]
-struct PromiseAges(BTreeMap<TransactionId, Instant>);
+struct PromiseAges(Mutex<BTreeMap<TransactionId, Instant>>);
 
 impl PromiseAges {
     /// Keeps the listed promises, and returns the age of the oldest, or zero.
-    fn update(&mut self, listed: &BTreeSet<TransactionId>) -> Duration {
+    fn update(&self, listed: &BTreeSet<TransactionId>) -> Duration {
         let now = Instant::now();
-        self.0.retain(|transaction, _| listed.contains(transaction));
+        let mut first_listed = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        first_listed.retain(|transaction, _| listed.contains(transaction));
         for transaction in listed {
-            self.0.entry(*transaction).or_insert(now);
+            first_listed.entry(*transaction).or_insert(now);
         }
-        self.0.values().min().map_or(Duration::ZERO, |first| now - *first)
+        first_listed
+            .values()
+            .min()
+            .map_or(Duration::ZERO, |first| now - *first)
     }
 }

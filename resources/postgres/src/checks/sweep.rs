@@ -42,7 +42,7 @@ impl<D: Driver> PromiseSweep<D> {
 
     /// Checks the promises, and updates the metrics. Does not roll back those that have reappeared, because this run may have committed
     /// them.
-    pub(crate) async fn sweep(&self) -> Result<(), ResourceError> {
+    pub(crate) async fn check_promises(&self) -> Result<(), ResourceError> {
         let before = self.branches.promised();
         let open = self.list().await?;
         let list_again = async { Ok(self.own(&self.list().await?)) };

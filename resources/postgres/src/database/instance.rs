@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures::future::{BoxFuture, OptionFuture, join};
 use tokio::time::{timeout, timeout_at};
 use unanimo_core::{BUSY, Vote};
-use unanimo_participant::database::{EarlierRuns, HoldExpiry};
+use unanimo_participant::database::{EarlierRuns, HoldExpiry, abort_interrupted, sweep};
 use unanimo_participant::{Durable, LockHolder, Preparation, ResourceError, TransactionId};
 
 use super::journal_client::JournalClient;
@@ -382,19 +382,17 @@ impl<D: Driver> Database<D> {
         lock_holders(&self.server, &self.branches, transaction).await
     }
 
-    /// Runs all steps, and returns the first error: one stuck branch must neither keep the locks of others nor freeze the metrics.
-    async fn sweep(&self) -> Result<(), ResourceError> {
-        let mut aborted = Ok(());
+    /// See [`abort_interrupted`].
+    async fn abort_interrupted(&self) -> Result<(), ResourceError> {
         // With reservations, the participant itself cancels interrupted branches.
-        if !self.start.reserves() {
-            for transaction in self.branches.all_interrupted() {
-                // The participant may have retried the operation during an earlier abort of this loop.
-                if self.branches.interrupted(transaction).is_some() {
-                    aborted = aborted.and(self.abort(transaction).await);
-                }
-            }
+        if self.start.reserves() {
+            return Ok(());
         }
-        aborted.and(self.sweep.sweep().await)
+        let is_interrupted = |one| self.branches.interrupted(one).is_some();
+        abort_interrupted(self.branches.all_interrupted(), is_interrupted, |one| {
+            self.abort(one)
+        })
+        .await
     }
 }
 
@@ -405,9 +403,9 @@ async fn keep_sweeping<D: Driver>(database: Weak<Database<D>>, pause: Duration) 
         let Some(database) = database.upgrade() else {
             return;
         };
-        if let Err(error) = database.sweep().await {
-            let participant = &database.server.names.participant;
-            tracing::warn!(%participant, %error, "cannot abort an interrupted branch or check the promises; retrying");
-        }
+        let (participant, check) = (&database.server.names.participant, || {
+            database.sweep.check_promises()
+        });
+        sweep(participant, pause, database.abort_interrupted(), check).await;
     }
 }
