@@ -26,7 +26,7 @@ use crate::{Durable, Preparation, ResourceError, Settlement};
 
 /// Follows the error of a missing promise, if the shared journal may have forgotten its commit (R7).
 const MAY_BE_COMMITTED: &str = "the transaction is closed, so another process may have committed it and deleted its mark: check the \
-                                service's data before you apply it by hand";
+                                service's data before you apply it by hand; if it is applied, only restart this process";
 
 /// Makes the calls to the resource manager. Once the participant has stopped, the users of this type cancel running calls by dropping them.
 pub(crate) struct ResourceCalls {
@@ -343,12 +343,16 @@ impl ResourceCalls {
                 self.stuck.record_failed_attempt(transaction, what, error);
                 self.supervisor.wait(pause).await.ok_or(Interruption::Stopping)
             }
-            CallFailure::PromiseLost(error) => {
-                let closed = self.shared.as_ref().and_then(|shared| shared.closed());
-                let error = match what == StuckCall::Commit && Some(transaction) < closed {
-                    true => format!("{error}; {MAY_BE_COMMITTED}"),
-                    false => error,
-                };
+            CallFailure::PromiseLost(mut error) => {
+                if let (StuckCall::Commit, Some(shared)) = (what, &self.shared) {
+                    // The lookup updates the watermark: another process may have closed the transaction since the last heartbeat.
+                    self.find(shared, transaction)
+                        .await
+                        .ok_or(Interruption::Stopping)?;
+                    if Some(transaction) < shared.closed() {
+                        error = format!("{error}; {MAY_BE_COMMITTED}");
+                    }
+                }
                 self.wait_for_operator(transaction, what, error).await
             }
             CallFailure::Failed(failure) => {

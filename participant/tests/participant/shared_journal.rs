@@ -487,6 +487,21 @@ async fn a_missing_promise_of_a_closed_transaction_is_reported_as_possibly_commi
     assert!(error.contains("another process may have committed it"), "{error}");
 }
 
+/// No heartbeat has reported the watermark yet, so only a lookup shows that the transaction is closed.
+#[tokio::test]
+async fn a_promise_closed_since_the_last_heartbeat_is_reported_as_possibly_committed() {
+    let coordinator = FakeCoordinator::start();
+    let journal = Journal::new();
+    let (process, peer) = start(&coordinator, journal.clone()).await;
+    let (forgotten, below) = (transaction(2), transaction(3));
+    assert_eq!(peer.prepare(forgotten, "x").await.unwrap().vote, Vote::Yes);
+    let closed = Lookup::Closed { below };
+    journal.promises.lock().unwrap().insert(forgotten, closed);
+    peer.commit(forgotten).await.unwrap_err();
+    let error = &process.stuck_branches()[0].error;
+    assert!(error.contains("another process may have committed it"), "{error}");
+}
+
 /// A promoted standby may have the promise, but not the commit.
 #[tokio::test]
 async fn a_commit_is_repeated_if_the_server_changes_before_its_sync() {
