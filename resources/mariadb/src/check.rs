@@ -12,7 +12,7 @@ use unanimo_participant::database::{WrongSetting, join_settings};
 
 use crate::connections::failure::code;
 use crate::journal::tables;
-use crate::table::{CREATE, TABLE};
+use crate::table::{CREATE, IS_READ_ONLY, TABLE};
 
 /// Minimum version. Earlier versions lose prepared XA branches with their connection, or are untested.
 const VERSION: (u32, u32) = (10, 6);
@@ -86,9 +86,9 @@ pub(crate) async fn check(
     if !version.contains("MariaDB") {
         return Err(ServerError::NotMariaDb { version });
     }
-    // `read_only` is a number before MariaDB 12, and a word such as `OFF` from 12 on.
-    let query = "select @@innodb_flush_log_at_trx_commit, @@log_bin, @@sync_binlog, @@binlog_format, \
-                 concat(@@read_only) not in ('0', 'OFF'), @@max_connections";
+    let query = format!(
+        "select @@innodb_flush_log_at_trx_commit, @@log_bin, @@sync_binlog, @@binlog_format, {IS_READ_ONLY}, @@max_connections"
+    );
     let settings: Option<(u32, bool, u32, String, bool, usize)> = connection.query_first(query).await?;
     let (flush, has_binlog, sync_binlog, format, is_read_only, max_connections) =
         settings.unwrap_or_default();

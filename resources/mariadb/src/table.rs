@@ -10,6 +10,9 @@ use crate::names::Names;
 
 pub(crate) const TABLE: &str = "unanimo_branches";
 
+/// An SQL expression for `read_only`, which is a number before MariaDB 12, and a word such as `OFF` from 12 on.
+pub(crate) const IS_READ_ONLY: &str = "concat(@@read_only) not in ('0', 'OFF')";
+
 /// Creates the table. `commits` is 0 while a reservation waits for its decision.
 pub(crate) const CREATE: &str = "create table if not exists unanimo_branches (
     participant varchar(129) character set ascii collate ascii_bin not null,

@@ -8,7 +8,7 @@ use unanimo_participant::TransactionId;
 use super::LivenessLock;
 use crate::connections::session::ROLLBACK;
 use crate::names::{Names, lock_numbers};
-use crate::table::{bytes_literal, delete_by_key};
+use crate::table::{IS_READ_ONLY, bytes_literal, delete_by_key};
 
 /// A row for each participant. `position` is the highest position when the generation began.
 const PARTICIPANTS: &str = "create table if not exists unanimo_participants (
@@ -226,8 +226,8 @@ fn is_current(liveness: &LivenessLock) -> String {
 pub(crate) fn find(names: &Names, transaction: TransactionId, liveness: &LivenessLock) -> String {
     format!(
         "set @unanimo_holder = is_used_lock('{}'); \
-         select {}, closed_below, @unanimo_holder is not null, promise.position, waiting_since is not null, is_committed, request, record \
-         from unanimo_participants journal left join unanimo_promises promise \
+         select {}, closed_below, @unanimo_holder is not null, promise.position, waiting_since is not null, is_committed, request, record, \
+         {IS_READ_ONLY} from unanimo_participants journal left join unanimo_promises promise \
          on promise.participant = journal.participant and transaction = '{transaction}' where journal.{}; commit",
         names.branch_lock(transaction),
         is_current(liveness),

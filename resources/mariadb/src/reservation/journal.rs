@@ -351,11 +351,20 @@ impl ReservationJournal {
             Option<bool>,
             Option<Vec<u8>>,
             Option<Vec<u8>>,
+            bool,
         );
         let find = tables::find(self.database.names(), transaction, liveness);
         let rows: Vec<Columns> = self.database.execute(&find).await?;
         let found = rows.into_iter().next().ok_or_else(unregistered)?;
-        let (is_current, closed, is_locked, position, is_waiting, is_committed, request, record) = found;
+        let (is_current, closed, is_locked, position, is_waiting, is_committed, request, record, is_demoted) =
+            found;
+        // A demoted primary keeps the liveness lock, but may lack the promises of its successor, which only a new connection can reach.
+        if is_demoted {
+            self.database.close_idle_connections();
+            return Err(unavailable(
+                "the server is read-only: it may be a replica or a demoted primary",
+            ));
+        }
         let promise = position.map(|position| match (is_waiting, is_committed) {
             (Some(true), _) => PromiseState::Waiting {
                 position: Position(position),

@@ -258,6 +258,20 @@ async fn a_lookup_finds_the_process_of_a_read_only_branch() {
     second.hold(1).await;
 }
 
+/// A demoted primary keeps the liveness lock, but may lack the promises of its successor.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lookup_fails_while_the_server_is_read_only() {
+    let server = start_server(&[]);
+    let world = World::at(&server.url(""), "demoted").await;
+    let process = ReservingProcess::start(&world, "127.0.0.1:1").await;
+    world.run("set global read_only = 1").await;
+    let error = process.journal.find(transaction(1)).await.unwrap_err();
+    assert!(matches!(error, ResourceError::Unavailable { .. }), "{error}");
+    assert!(error.to_string().contains("read-only"), "{error}");
+    world.run("set global read_only = 0").await;
+    assert_eq!(process.find(1).await, Lookup::Nothing);
+}
+
 /// A suspended process keeps its server connections while another process ends its transactions.
 #[tokio::test]
 async fn a_suspended_process_is_fenced_off() {
