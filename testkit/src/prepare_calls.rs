@@ -2,7 +2,9 @@
 
 use std::future::poll_fn;
 use std::pin::pin;
-use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
 use tokio::sync::watch;
@@ -17,6 +19,8 @@ pub(crate) struct PrepareCalls {
     started: watch::Sender<usize>,
     /// Changes whenever a call is polled.
     activity: watch::Sender<()>,
+    /// Set whenever a call is woken, even while it is suspended.
+    is_woken: Arc<AtomicBool>,
     state: watch::Sender<State>,
     /// The duration of the first call, which has no rival. Distinguishes slow IO from a wait for a lock.
     uncontended: OnceLock<Duration>,
@@ -29,6 +33,19 @@ enum State {
     /// The calls are not polled, so they keep their connections beyond their lock timeout.
     Suspended,
     Cancelled,
+}
+
+/// Sets a flag, and wakes the task of a call.
+struct CallWaker {
+    task: Waker,
+    is_woken: Arc<AtomicBool>,
+}
+
+impl Wake for CallWaker {
+    fn wake(self: Arc<Self>) {
+        self.is_woken.store(true, Ordering::SeqCst);
+        self.task.wake_by_ref();
+    }
 }
 
 impl PrepareCalls {
@@ -47,7 +64,9 @@ impl PrepareCalls {
             }
             let polling = poll_fn(|context| {
                 self.activity.send_replace(());
-                call.as_mut().poll(context)
+                let (task, is_woken) = (context.waker().clone(), Arc::clone(&self.is_woken));
+                let waker = Waker::from(Arc::new(CallWaker { task, is_woken }));
+                call.as_mut().poll(&mut Context::from_waker(&waker))
             });
             tokio::select! {
                 biased;
@@ -67,19 +86,33 @@ impl PrepareCalls {
 
     /// Runs `commit`. Once all calls are blocked, suspends them until the commit ends, because their lock timeout would otherwise resolve
     /// a deadlock with it. Calls that make progress are not suspended: they may briefly hold a mutex that the commit needs.
+    ///
+    /// The calls also resume if the commit wakes one of them, because it may have handed over a fair mutex that it needs again.
     pub(crate) async fn suspend_blocked_during<T>(&self, commit: impl Future<Output = T>) -> T {
         let (mut commit, mut activity) = (pin!(commit), self.activity.subscribe());
         let silence = BLOCKED_AFTER + self.uncontended.get().copied().unwrap_or_default();
-        let blocked = async { while timeout(silence, activity.changed()).await.is_ok() {} };
-        tokio::select! {
-            biased;
-            committed = &mut commit => return committed,
-            () = blocked => {}
+        loop {
+            let blocked = async { while timeout(silence, activity.changed()).await.is_ok() {} };
+            tokio::select! {
+                biased;
+                committed = &mut commit => return committed,
+                () = blocked => {}
+            }
+            self.enter(State::Suspended);
+            let progress = poll_fn(|context| {
+                // The runtime has one thread, so no lock timeout fires during this poll.
+                self.is_woken.store(false, Ordering::SeqCst);
+                match commit.as_mut().poll(context) {
+                    Poll::Pending if self.is_woken.load(Ordering::SeqCst) => Poll::Ready(None),
+                    polled => polled.map(Some),
+                }
+            });
+            let committed = progress.await;
+            self.enter(State::Running);
+            if let Some(committed) = committed {
+                return committed;
+            }
         }
-        self.enter(State::Suspended);
-        let committed = commit.await;
-        self.enter(State::Running);
-        committed
     }
 
     /// Drops the running calls and all later ones, as if the participant had stopped.
@@ -94,5 +127,19 @@ impl PrepareCalls {
                 *state = next;
             }
         });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_suspension_does_not_undo_a_cancellation() {
+        let calls = PrepareCalls::default();
+        calls.cancel();
+        let slow_commit = tokio::time::sleep(BLOCKED_AFTER * 2);
+        calls.suspend_blocked_during(slow_commit).await;
+        assert!(calls.run(async { Ok(Preparation::ReadOnly) }).await.is_err());
     }
 }

@@ -43,6 +43,8 @@ enum StockFault {
     NoFaultSeparatePools,
     /// No fault. Commits share the pool with operations that are slow, but wait for no lock.
     NoFaultSlowOperations,
+    /// No fault. A slow commit locks a fair mutex twice, and operations queue for it in between.
+    NoFaultFairMutex,
     /// `effects` never returns.
     EffectsHang,
 }
@@ -61,6 +63,7 @@ struct Shop {
     promised: Mutex<BTreeSet<TransactionId>>,
     unsaved: Mutex<BTreeMap<TransactionId, u8>>,
     connections: Semaphore,
+    latch: tokio::sync::Mutex<()>,
 }
 
 const IN_STOCK: u8 = 10;
@@ -72,6 +75,7 @@ impl StockFault {
             Self::OneConnection => Some((1, Duration::from_millis(50))),
             Self::SharedPool | Self::NoFaultSeparatePools => Some((50, Duration::from_millis(500))),
             Self::NoFaultSlowOperations => Some((16, Duration::from_millis(150))),
+            Self::NoFaultFairMutex => Some((64, Duration::from_millis(80))),
             _ => None,
         }
     }
@@ -145,6 +149,9 @@ impl ResourceManager for Shop {
         {
             tokio::time::sleep(wait).await;
         }
+        if self.fault == StockFault::NoFaultFairMutex {
+            drop(self.latch.lock().await);
+        }
         let mut held = self.held.lock().unwrap();
         let free = IN_STOCK - self.sold().map_err(ResourceError::failed)? - held.values().sum::<u8>();
         if wanted == 0 {
@@ -184,6 +191,13 @@ impl ResourceManager for Shop {
         let _connection = match self.fault {
             StockFault::NoFaultSeparatePools => {
                 tokio::time::sleep(Duration::from_millis(300)).await;
+                None
+            }
+            StockFault::NoFaultFairMutex => {
+                for _ in 0..2 {
+                    let _latch = self.latch.lock().await;
+                    tokio::time::sleep(Duration::from_millis(300)).await;
+                }
                 None
             }
             _ => self.connection().await,
@@ -254,6 +268,7 @@ impl Service for Stock {
             promised: Mutex::default(),
             unsaved: Mutex::default(),
             connections: Semaphore::new(self.fault.pool().map_or(0, |(size, _)| size)),
+            latch: tokio::sync::Mutex::default(),
         })
     }
 
@@ -411,6 +426,11 @@ fn a_pool_deadlock_that_a_lock_timeout_resolves_is_detected() {
     assert_eq!(matrix.broken(), ["commits do not wait for operations"]);
     test(stock(StockFault::NoFaultSeparatePools)).assert_all_passed();
     test(stock(StockFault::NoFaultSlowOperations)).assert_all_passed();
+}
+
+#[test]
+fn a_commit_that_retakes_a_fair_mutex_passes() {
+    test(stock(StockFault::NoFaultFairMutex)).assert_all_passed();
 }
 
 #[test]
