@@ -10,7 +10,8 @@ use std::time::Duration;
 use lapin::Consumer;
 use lapin::protocol::constants::REPLY_SUCCESS;
 use tokio::runtime::Handle;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
 
 /// Timeout of the reply to a close. The client stops its heartbeat when it begins to close, so it would wait forever for a frozen server.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -18,14 +19,17 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) struct Connection {
     connection: Arc<lapin::Connection>,
     consumer: Option<Consumer>,
+    /// Aborts the socket.
+    abort: CancellationToken,
     runtime: Handle,
 }
 
 impl Connection {
-    pub(crate) fn new(connection: lapin::Connection) -> Self {
+    pub(crate) fn new(connection: lapin::Connection, abort: CancellationToken) -> Self {
         Self {
             connection: Arc::new(connection),
             consumer: None,
+            abort,
             runtime: Handle::current(),
         }
     }
@@ -57,6 +61,12 @@ impl Deref for Connection {
 
 impl Drop for Connection {
     fn drop(&mut self) {
-        self.runtime.spawn(self.close());
+        let (closing, abort) = (self.close(), self.abort.clone());
+        self.runtime.spawn(async move {
+            closing.await;
+            // An earlier close may still be in flight. Without a reply, the client would keep its thread and its socket forever.
+            sleep(CLOSE_TIMEOUT).await;
+            abort.cancel();
+        });
     }
 }

@@ -3,14 +3,18 @@
 
 use std::io::{self, Read, Write};
 use std::net::SocketAddr;
+use std::pin::Pin;
+use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 use async_rs::traits::Reactor;
 use async_rs::util::RuntimeParts;
 use async_rs::{Runtime, Tokio};
 use futures::Stream;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_util::compat::{Compat, TokioAsyncReadCompatExt as _};
+use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use unanimo_messages::broker::Transport;
 
 /// A plain or encrypted connection.
@@ -55,5 +59,53 @@ impl Reactor for Sockets {
             let transport: Box<dyn Transport> = Box::new(TcpStream::connect(address).await?);
             Ok(transport.compat())
         }
+    }
+}
+
+/// A socket whose reads fail once `abort` is cancelled. The error ends the client's thread, which closes the socket.
+pub(crate) fn abortable(transport: Box<dyn Transport>, abort: CancellationToken) -> Socket {
+    let aborted = Box::pin(abort.cancelled_owned());
+    let transport: Box<dyn Transport> = Box::new(AbortableTransport { transport, aborted });
+    transport.compat()
+}
+
+struct AbortableTransport {
+    transport: Box<dyn Transport>,
+    aborted: Pin<Box<WaitForCancellationFutureOwned>>,
+}
+
+impl AsyncRead for AbortableTransport {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        if self.aborted.as_mut().poll(context).is_ready() {
+            let reason = "RabbitMQ did not answer the close of the connection";
+            return Poll::Ready(Err(io::Error::new(io::ErrorKind::ConnectionAborted, reason)));
+        }
+        Pin::new(&mut self.transport).poll_read(context, buffer)
+    }
+}
+
+impl AsyncWrite for AbortableTransport {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.transport).poll_write(context, bytes)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.transport).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        // A TLS shutdown blocks while the send buffer is full.
+        if self.aborted.as_mut().poll(context).is_ready() {
+            return Poll::Ready(Ok(()));
+        }
+        Pin::new(&mut self.transport).poll_shutdown(context)
     }
 }

@@ -8,7 +8,7 @@ use lapin::{AsyncTcpStream, ConnectionProperties};
 use percent_encoding::percent_decode_str;
 use thiserror::Error;
 use tokio::time::timeout;
-use tokio_util::compat::TokioAsyncReadCompatExt as _;
+use tokio_util::sync::CancellationToken;
 use unanimo_messages::broker::{Failure, connect, is_local, password};
 
 use crate::connection::Connection;
@@ -114,18 +114,21 @@ impl Target {
                 Some(config.map_err(Failure::Unavailable)?)
             }
         };
+        let abort = CancellationToken::new();
+        let aborted = abort.clone();
         let connected = lapin::Connection::connector(
             uri,
             sockets::runtime(),
             async move |uri: AMQPUri, _| {
                 let socket = connect(&uri.authority.host, uri.authority.port, tls.clone()).await?;
-                Ok(AsyncTcpStream::Plain(socket.compat()))
+                Ok(AsyncTcpStream::Plain(sockets::abortable(socket, aborted.clone())))
             },
             ConnectionProperties::default().with_connection_name("unanimo".into()),
         );
-        connected.await.map(Connection::new).map_err(|error| {
+        let connection = connected.await.map_err(|error| {
             failure::of_connecting(&error, &self.address(), &self.uri.authority.userinfo.username)
-        })
+        })?;
+        Ok(Connection::new(connection, abort))
     }
 
     fn address(&self) -> String {

@@ -1,6 +1,7 @@
 //! A subscriber stops, and leaves its queue to the next one.
 
 use lapin::types::AMQPValue;
+use tokio::io::AsyncReadExt as _;
 use tokio::sync::Notify;
 use tokio::time::timeout;
 use unanimo_messages::{Publisher as _, Subscriber as _};
@@ -93,19 +94,28 @@ async fn closing_does_not_wait_forever_for_a_frozen_server() {
         .publish(&message("unanswered", "a", 0))
         .await
         .unwrap();
-    let proxy = Proxy::bind(&server).await;
-    let forwarding = proxy.forward(async |chunk| {
-        if find(chunk, &CONNECTION_CLOSE).is_some() {
-            std::future::pending::<()>().await;
+    let (proxy, is_closed) = (Proxy::bind(&server).await, Notify::new());
+    let freezing = async {
+        let mut client = proxy.accept().await;
+        let forwarding = proxy.forward_from(&mut client, async |chunk| {
+            if find(chunk, &CONNECTION_CLOSE).is_some() {
+                std::future::pending::<()>().await;
+            }
+        });
+        tokio::select! {
+            () = forwarding => panic!("the connection ended before the close"),
+            () = is_closed.notified() => {}
         }
-    });
+        client
+    };
     let closing = async {
         let mut subscriber = RabbitMqSubscriber::new(proxy.options.clone(), "unanswered").unwrap();
         let _delivery = receive(&mut subscriber).await;
         timeout(TIMEOUT, subscriber.close()).await.unwrap();
+        is_closed.notify_one();
     };
-    tokio::select! {
-        () = forwarding => panic!("the connection ended before the close"),
-        () = closing => {}
-    }
+    let (mut client, ()) = tokio::join!(freezing, closing);
+    // The client's thread owns the socket, and closes it when it ends.
+    let ended = timeout(TIMEOUT, client.read_to_end(&mut Vec::new())).await;
+    assert!(ended.is_ok(), "the socket is still open");
 }

@@ -29,14 +29,22 @@ impl Proxy {
     }
 
     /// Forwards one connection until it is closed. Each chunk, in either direction, passes through `filter`.
-    pub(crate) async fn forward(&self, mut filter: impl AsyncFnMut(&mut [u8])) {
-        let (mut client, _) = self.listener.accept().await.unwrap();
+    pub(crate) async fn forward(&self, filter: impl AsyncFnMut(&mut [u8])) {
+        self.forward_from(&mut self.accept().await, filter).await;
+    }
+
+    pub(crate) async fn accept(&self) -> TcpStream {
+        self.listener.accept().await.unwrap().0
+    }
+
+    /// As [`forward`](Self::forward), for an accepted connection.
+    pub(crate) async fn forward_from(&self, client: &mut TcpStream, mut filter: impl AsyncFnMut(&mut [u8])) {
         let mut server = TcpStream::connect(&self.server).await.unwrap();
         let (mut request, mut reply) = (vec![0; 65_536], vec![0; 65_536]);
         loop {
             let (read, buffer, receiver) = tokio::select! {
                 read = client.read(&mut request) => (read, &mut request, &mut server),
-                read = server.read(&mut reply) => (read, &mut reply, &mut client),
+                read = server.read(&mut reply) => (read, &mut reply, &mut *client),
             };
             let Ok(length @ 1..) = read else { return };
             filter(&mut buffer[..length]).await;
