@@ -1,7 +1,8 @@
 //! The guarantees of every subscription to a stream: content, redelivery and order.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{HashMap, HashSet, VecDeque};
 use std::fmt::Debug;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -20,6 +21,12 @@ const KILLS: usize = 3;
 
 /// How long one process reads while another waits. Less than the 30 s after which NATS may let the other one read.
 const READ_ALONE: Duration = Duration::from_secs(15);
+
+/// The shortest timeout of a subscriber. A stall explains no failure that occurs sooner.
+const MIN_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Attempts to read beside a standby. A stall may use up two, because the second one waits for a redelivery.
+const ATTEMPTS: usize = 5;
 
 /// A message with all fields. Its key and payload contain characters that need encoding.
 pub(crate) fn whole_message(topic: &str) -> Message {
@@ -55,14 +62,18 @@ pub(crate) async fn unacknowledged_messages_are_redelivered_before_later_ones<S:
     }
     // Subscribes after the messages were published, because some brokers deliver no further message of a key until the earlier ones
     // are acknowledged.
-    let mut first = subscribe();
+    let (begun, mut first) = (Instant::now(), subscribe());
     let mut receipts = Vec::new();
     for n in 0..10 {
         let delivery = receive(&mut first).await;
         assert_eq!(number(&delivery), n);
         receipts.push(delivery.receipt);
     }
-    first.acknowledge(receipts.drain(..3).collect()).await.unwrap();
+    match first.acknowledge(receipts.drain(..3).collect()).await {
+        // After a stall the second process receives these messages, too.
+        Err(SubscribeError::Unavailable { .. }) if begun.elapsed() >= MIN_TIMEOUT => {}
+        acknowledged => acknowledged.unwrap(),
+    }
     // As if the process had died.
     drop((first, receipts));
 
@@ -70,9 +81,7 @@ pub(crate) async fn unacknowledged_messages_are_redelivered_before_later_ones<S:
     for n in 10..20 {
         publish(publisher, &message(topic, "a", n)).await;
     }
-    for n in 3..20 {
-        settle(n, &mut second).await;
-    }
+    settle_in_order(3..20, &mut second).await;
 }
 
 /// Receives message `n`, and skips redeliveries of earlier ones. A stall of the machine may cause redeliveries even of acknowledged
@@ -106,43 +115,86 @@ pub(crate) async fn settle(n: usize, subscriber: &mut impl Subscriber) {
     timeout(TIMEOUT, settling).await.unwrap();
 }
 
-/// The first process acknowledges all messages but the last `unacknowledged` ones, and remains the reader.
+/// Receives and acknowledges these messages, whose first deliveries must be in order. After a failed acknowledgement, prefetched messages
+/// precede the redelivery.
+pub(crate) async fn settle_in_order(numbers: Range<usize>, subscriber: &mut impl Subscriber) {
+    let mut next = numbers.start;
+    let mut unsettled: HashSet<usize> = numbers.collect();
+    let mut settled_at = Instant::now();
+    while !unsettled.is_empty() {
+        assert!(settled_at.elapsed() < TIMEOUT, "cannot settle {unsettled:?}");
+        let delivery = receive(subscriber).await;
+        let n = number(&delivery);
+        assert!(n <= next, "{n} came before {next}");
+        next = next.max(n + 1);
+        if subscriber.acknowledge(vec![delivery.receipt]).await.is_ok() && unsettled.remove(&n) {
+            settled_at = Instant::now();
+        }
+    }
+}
+
+/// The first process acknowledges all messages but the last `unacknowledged` ones, and remains the reader. A stall may end its lease, so
+/// the test then starts again with new processes.
 pub(crate) async fn one_process_reads_at_a_time<S: Subscriber<Receipt: Debug>>(
     topic: &str,
     publisher: &impl Publisher,
     subscribe: impl Fn() -> S,
     unacknowledged: usize,
 ) {
+    let mut published = 0;
+    for attempt in 1..=ATTEMPTS {
+        let mut progress = vec![Instant::now()];
+        let mut publish_next = async || {
+            progress.push(Instant::now());
+            let n = published;
+            published += 1;
+            publish(publisher, &message(topic, "a", n)).await;
+            n
+        };
+        let error = match read_beside_standby(&mut publish_next, &subscribe, unacknowledged).await {
+            Ok(mut second) => {
+                receive_nth(publish_next().await, &mut second).await;
+                return;
+            }
+            Err(error) => error,
+        };
+        progress.push(Instant::now());
+        let has_stalled = progress.windows(2).any(|step| step[1] - step[0] >= MIN_TIMEOUT);
+        assert!(has_stalled && attempt < ATTEMPTS, "{error}");
+    }
+}
+
+/// Reads with one process while a second one stands by. Ends the first process, and returns the second.
+async fn read_beside_standby<S: Subscriber<Receipt: Debug>>(
+    publish_next: &mut impl AsyncFnMut() -> usize,
+    subscribe: impl Fn() -> S,
+    unacknowledged: usize,
+) -> Result<S, String> {
     let begun = Instant::now();
     let (mut first, mut receipts) = (subscribe(), VecDeque::new());
-    publish(publisher, &message(topic, "a", 0)).await;
     // For some brokers the first acknowledgement opens a connection, which may time out.
-    settle(0, &mut first).await;
-    publish(publisher, &message(topic, "a", 1)).await;
-    receipts.push_back(receive_nth(1, &mut first).await.receipt);
-    acknowledge_all_but(unacknowledged, &mut receipts, &mut first).await;
+    settle(publish_next().await, &mut first).await;
+    receipts.push_back(receive_nth(publish_next().await, &mut first).await.receipt);
+    acknowledge_all_but(unacknowledged, &mut receipts, &mut first).await?;
+    if begun.elapsed() >= READ_ALONE {
+        return Err("no time is left to read beside the standby".to_owned());
+    }
 
     let mut second = subscribe();
     let read_by_first = async {
-        let mut next = 2;
-        while next < 200 && begun.elapsed() < READ_ALONE {
-            publish(publisher, &message(topic, "a", next)).await;
-            let delivery = receive_nth(next, &mut first).await;
+        for _ in (0..200).take_while(|_| begun.elapsed() < READ_ALONE) {
+            let delivery = receive_nth(publish_next().await, &mut first).await;
             receipts.push_back(delivery.receipt);
-            acknowledge_all_but(unacknowledged, &mut receipts, &mut first).await;
+            acknowledge_all_but(unacknowledged, &mut receipts, &mut first).await?;
             sleep(Duration::from_millis(5)).await;
-            next += 1;
         }
-        acknowledge_all_but(0, &mut receipts, &mut first).await;
-        next
+        acknowledge_all_but(0, &mut receipts, &mut first).await
     };
-    let next = tokio::select! {
-        delivery = next_delivery(&mut second) => panic!("{delivery:?}"),
-        next = read_by_first => next,
-    };
-    drop(first);
-    publish(publisher, &message(topic, "a", next)).await;
-    receive_nth(next, &mut second).await;
+    tokio::select! {
+        delivery = next_delivery(&mut second) => return Err(format!("the standby received {delivery:?}")),
+        read = read_by_first => read?,
+    }
+    Ok(second)
 }
 
 /// Acknowledges all received messages but the last ones.
@@ -150,11 +202,13 @@ async fn acknowledge_all_but<S: Subscriber>(
     kept: usize,
     receipts: &mut VecDeque<S::Receipt>,
     subscriber: &mut S,
-) {
+) -> Result<(), String> {
     if receipts.len() > kept {
         let done = receipts.drain(..receipts.len() - kept).collect();
-        subscriber.acknowledge(done).await.unwrap();
+        let acknowledged = subscriber.acknowledge(done).await;
+        acknowledged.map_err(|error| error.to_string())?;
     }
+    Ok(())
 }
 
 pub(crate) async fn a_dropped_receipt_causes_redelivery(

@@ -52,9 +52,7 @@ async fn a_late_acknowledgement_of_the_former_reader_does_not_reorder() {
     // messages 0 and 2, so the counts would match although message 1 is missing.
     network.switch(true);
     let _ = former.acknowledge(vec![receipts.remove(0)]).await;
-    for n in 0..3 {
-        promises::settle(n, &mut next).await;
-    }
+    promises::settle_in_order(0..3, &mut next).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

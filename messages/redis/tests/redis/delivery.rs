@@ -65,9 +65,7 @@ async fn a_takeover_waits_for_the_last_deadline() {
         run(&url, &overdue).await.unwrap();
     }
     let mut subscriber = RedisSubscriber::new(redelivering(&url), topic, "billing");
-    for n in 0..10 {
-        promises::settle(n, &mut subscriber).await;
-    }
+    promises::settle_in_order(0..10, &mut subscriber).await;
 }
 
 #[tokio::test]

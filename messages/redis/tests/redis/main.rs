@@ -15,5 +15,6 @@ mod promises;
 mod restarts;
 mod secrets;
 mod server;
+mod stalls;
 #[path = "../../../tests/brokers/support.rs"]
 mod support;
