@@ -206,3 +206,28 @@ async fn first_offsets(
     });
     Ok(offsets.collect())
 }
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt as _;
+    use krafka::testing::FakeBroker;
+
+    use super::*;
+
+    /// A failed refresh of the metadata would end the membership.
+    #[tokio::test]
+    async fn the_leader_is_looked_up_without_a_round_trip() {
+        let broker = FakeBroker::start().await.unwrap();
+        broker.create_topic("orders", 1);
+        // Long enough for a disk that stalls.
+        let within = Duration::from_secs(60);
+        let client = broker.kafka().connect_timeout(within).request_timeout(within);
+        let client = client.connect().await.unwrap();
+        let consumer = client.consumer("billing").build().await.unwrap();
+        let _cached = metadata(&consumer, "orders").await.unwrap();
+        for (topic, expected) in [("orders", true), ("uncached", false)] {
+            let found = has_leader(&consumer, topic, 0).now_or_never();
+            assert_eq!(found.map(Result::unwrap), Some(expected), "{topic}");
+        }
+    }
+}

@@ -113,8 +113,8 @@ async fn a_second_process_stands_by_without_a_pull_request() {
     assert!(requests.next().now_or_never().is_none());
 }
 
-/// Forwards a connection, and makes its pull requests expire after a second. Reports the verb of each request to the consumer API.
-async fn shorten_pulls(mut client: TcpStream, verbs: mpsc::UnboundedSender<String>) {
+/// Forwards a connection, and makes its pull requests expire after `seconds`. Reports the verb of each request to the consumer API.
+async fn rewrite_pulls(mut client: TcpStream, seconds: u8, verbs: mpsc::UnboundedSender<String>) {
     let mut server = TcpStream::connect(SERVER.address()).await.unwrap();
     let ((requests, mut to_client), (mut replies, mut to_server)) = (client.split(), server.split());
     let forwarding = async {
@@ -125,7 +125,7 @@ async fn shorten_pulls(mut client: TcpStream, verbs: mpsc::UnboundedSender<Strin
             }
             // The spaces keep the payload's length.
             let line = line
-                .replace("expires\":30", "expires\": 1")
+                .replace("expires\":30", &format!("expires\":{seconds:2}"))
                 .replace("heartbeat\":50", "heartbeat\": 4");
             to_server.write_all(format!("{line}\r\n").as_bytes()).await?;
         }
@@ -134,21 +134,37 @@ async fn shorten_pulls(mut client: TcpStream, verbs: mpsc::UnboundedSender<Strin
     let _ = tokio::try_join!(forwarding, copy(&mut replies, &mut to_client));
 }
 
-/// While the reader waited for the reply to another request, a standby could take over beside it.
-#[tokio::test]
-async fn a_pull_request_is_renewed_without_a_round_trip() {
-    let topic = "renewal";
+/// Subscribes to a new stream through [`rewrite_pulls`].
+async fn subscribe_with_expiry(
+    topic: &str,
+    seconds: u8,
+) -> (NatsSubscriber, mpsc::UnboundedReceiver<String>) {
     create_stream(&SERVER.url(), topic, Config::default()).await;
     let proxy = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let proxied = options(&format!("nats://{}", proxy.local_addr().unwrap()));
-    let (sender, mut verbs) = mpsc::unbounded_channel();
+    let (sender, verbs) = mpsc::unbounded_channel();
     tokio::spawn(async move {
         while let Ok((client, _)) = proxy.accept().await {
-            tokio::spawn(shorten_pulls(client, sender.clone()));
+            tokio::spawn(rewrite_pulls(client, seconds, sender.clone()));
         }
     });
-    let _subscriber = NatsSubscriber::new(proxied, topic, "billing");
+    (NatsSubscriber::new(proxied, topic, "billing"), verbs)
+}
+
+/// While the reader waited for the reply to another request, a standby could take over beside it.
+#[tokio::test]
+async fn a_pull_request_is_renewed_without_a_round_trip() {
+    let (_subscriber, mut verbs) = subscribe_with_expiry("renewal", 1).await;
     let mut is_pull = async || verbs.recv().await.unwrap() == "MSG";
     let two_in_a_row = async { while !(is_pull().await && is_pull().await) {} };
     timeout(TIMEOUT, two_in_a_row).await.unwrap();
+}
+
+/// To the reader, the expiry arrives a second late, so a standby may have taken over.
+#[tokio::test]
+async fn a_late_renewal_checks_for_another_reader() {
+    let (_subscriber, mut verbs) = subscribe_with_expiry("late-renewal", 31).await;
+    let mut next_verb = async || timeout(TIMEOUT, verbs.recv()).await.unwrap().unwrap();
+    while next_verb().await != "MSG" {}
+    assert_eq!(next_verb().await, "INFO");
 }
