@@ -280,7 +280,7 @@ impl RetryFailure {
 }
 
 /// Appends a caveat to the message of a refusal: an earlier call may still commit.
-pub(crate) fn qualify(earlier: EarlierCall, message: String) -> String {
+pub(crate) fn with_commit_caveat(earlier: EarlierCall, message: String) -> String {
     match earlier {
         EarlierCall::None | EarlierCall::Join => message,
         EarlierCall::SameKey => format!(

@@ -24,7 +24,7 @@ use unanimo_proto::{
 };
 use unanimo_trace::{Span, SpanKind};
 
-use crate::attempts::{Attempts, RetryFailure, qualify};
+use crate::attempts::{Attempts, RetryFailure, with_commit_caveat};
 use crate::new_ids::{NEW_IDS, new_id, wrong_clock};
 use crate::node::{Connection, NodeClient};
 use crate::nodes::Nodes;
@@ -217,7 +217,7 @@ impl Client {
     ) -> Result<(TransactionId, Decision), SubmitError> {
         check_request(&request).map_err(|message| SubmitError::Refused {
             reason: ErrorReason::Malformed,
-            message: qualify(earlier, message),
+            message: with_commit_caveat(earlier, message),
         })?;
         let keyed = !request.idempotency_key.is_empty();
         let call = async |connection: Arc<Connection>, until| {
@@ -255,11 +255,11 @@ impl Client {
                     ..
                 } => SubmitError::Refused {
                     reason,
-                    message: qualify(earlier, wrong_clock(&message)),
+                    message: with_commit_caveat(earlier, wrong_clock(&message)),
                 },
                 RetryFailure::Refused { reason, message, .. } => SubmitError::Refused {
                     reason,
-                    message: qualify(earlier, message),
+                    message: with_commit_caveat(earlier, message),
                 },
                 RetryFailure::NoAnswer {
                     waited, last_error, ..
@@ -318,7 +318,7 @@ impl Client {
         };
         let refused = |reason, message| CommitError::Refused {
             reason,
-            message: qualify(earlier, message),
+            message: with_commit_caveat(earlier, message),
         };
         check_size(&request).map_err(|error| refused(ErrorReason::Malformed, error.to_string()))?;
         let call = async |connection: Arc<Connection>, until| {

@@ -14,7 +14,7 @@ use unanimo_proto::transport::{Clock as _, SystemClock};
 const CAPACITY: usize = 1024;
 
 /// How long an id counts as new; after that, another process may have submitted it. Much shorter than any retention window.
-const NEW_FOR: Duration = Duration::from_secs(5);
+const NEW_ID_TTL: Duration = Duration::from_secs(5);
 
 /// Shared by all clients of the process, because one client may make an id and another submit it.
 pub(crate) static NEW_IDS: NewIds = NewIds(Mutex::new(VecDeque::new()));
@@ -37,7 +37,7 @@ impl NewIds {
         let mut made = self.lock();
         let index = made.iter().rposition(|(made, _)| *made == id);
         let taken = index.and_then(|index| made.remove(index));
-        taken.is_some_and(|(_, at)| at.elapsed() < NEW_FOR)
+        taken.is_some_and(|(_, at)| at.elapsed() < NEW_ID_TTL)
     }
 
     fn lock(&self) -> MutexGuard<'_, VecDeque<(TransactionId, Instant)>> {

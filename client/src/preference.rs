@@ -10,9 +10,9 @@ use unanimo_proto::v1;
 
 /// How long the client ignores leader hints that name a node it could not reach. Other nodes may still reach that leader and forward calls
 /// to it.
-const AVOIDED_FOR: Duration = Duration::from_secs(2);
+const UNREACHABLE_COOLDOWN: Duration = Duration::from_secs(2);
 /// How long the client ignores leader hints that name a node with which it had a TLS or certificate failure.
-const REFUSED_FOR: Duration = Duration::from_secs(60);
+const TLS_FAILURE_COOLDOWN: Duration = Duration::from_secs(60);
 
 /// The node to try first.
 #[derive(Clone)]
@@ -44,12 +44,12 @@ impl Preference {
 
     /// Fails over to the next node, unless another call has done so.
     pub(crate) fn avoid(&self, index: usize) {
-        self.avoid_for(index, AVOIDED_FOR);
+        self.avoid_for(index, UNREACHABLE_COOLDOWN);
     }
 
     /// As [`avoid`](Self::avoid), after a TLS or certificate failure on either side.
     pub(crate) fn avoid_refused(&self, index: usize) {
-        self.avoid_for(index, REFUSED_FOR);
+        self.avoid_for(index, TLS_FAILURE_COOLDOWN);
     }
 
     fn avoid_for(&self, index: usize, time: Duration) {
@@ -99,14 +99,14 @@ mod tests {
         };
         preference.avoid_refused(0);
         preference.avoid(0);
-        advance(REFUSED_FOR - AVOIDED_FOR).await;
+        advance(TLS_FAILURE_COOLDOWN - UNREACHABLE_COOLDOWN).await;
         preference.follow(&hint);
         assert_eq!(preference.preferred(), 1);
-        advance(AVOIDED_FOR * 2).await;
+        advance(UNREACHABLE_COOLDOWN * 2).await;
         preference.follow(&hint);
         assert_eq!(preference.preferred(), 0);
         preference.avoid(0);
-        advance(AVOIDED_FOR * 2).await;
+        advance(UNREACHABLE_COOLDOWN * 2).await;
         preference.follow(&hint);
         assert_eq!(preference.preferred(), 0);
     }

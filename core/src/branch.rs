@@ -205,7 +205,7 @@ fn finish_aborted(transaction: TransactionId, reason: &str, then: BranchEffects)
         transaction,
         reason: reason.to_owned(),
     };
-    let mut effects = smallvec![BranchEffect::Note(record)];
+    let mut effects = smallvec![BranchEffect::RecordUnforced(record)];
     effects.extend(then);
     (
         Phase::Finished(Finish::Aborted {

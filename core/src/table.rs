@@ -11,7 +11,6 @@
 //! bound one key concurrently and the first transaction was then forgotten, the replay would bind the key to the refused request. The
 //! replay would also restore a revocation that an operator has undone, or that the limit refused.
 
-mod absorb;
 mod audit;
 mod audit_trail;
 mod binding;
@@ -19,6 +18,7 @@ mod command;
 mod horizon;
 mod identity;
 mod key_slot;
+mod merge;
 mod record;
 mod registration;
 mod revocation;
@@ -43,7 +43,7 @@ pub use key_slot::{Binding, KeySlot};
 pub use record::{DecisionRecord, Witness};
 pub use registration::{Addresses, Registration};
 pub use revocation::{MAX_REVOKED, Revocation, may_revoke, revoked_until};
-pub use settings::{CATCH_UP, Level, Setting, Settings, longest_time_step, retained_for, time_step};
+pub use settings::{CATCH_UP, Level, Setting, Settings, max_time_step, retained_for, time_step};
 
 /// Read access to a table, in memory or on disk.
 pub trait View {

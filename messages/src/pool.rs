@@ -1,6 +1,6 @@
 //! A bounded set of connections to a service's database.
 //!
-//! Only [`Lease::give_back`] returns a connection to the pool. A lease that is dropped closes its connection, and the server rolls back.
+//! Only [`Lease::release`] returns a connection to the pool. A lease that is dropped closes its connection, and the server rolls back.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -169,7 +169,7 @@ impl<D: Database> Pool<D> {
         if self.needs_transaction(&lease.connection) {
             lease.connection.commit().await?;
         }
-        lease.give_back();
+        lease.release();
         Ok(())
     }
 
@@ -200,7 +200,7 @@ impl<D: Database> Pool<D> {
             let mut lease = self.take().await?;
             let query = query.text(lease.connection.dialect());
             let rows = lease.connection.query(query, values).await?;
-            lease.give_back();
+            lease.release();
             Ok(rows)
         })
         .await
@@ -231,7 +231,7 @@ impl<C> Lease<C> {
 
     /// Returns the connection to the pool. Call it only if all statements have succeeded: after an error the connection may be closed, or
     /// have an open transaction.
-    pub fn give_back(self) {
+    pub fn release(self) {
         lock(&self.idle).push(self.connection);
         // Released last, so that the next user finds the connection.
         drop(self.permit);

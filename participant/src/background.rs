@@ -21,7 +21,7 @@ const EXPIRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Throttle: the pause after each check of the journal, in multiples of the check's duration. The check may be slow, because no caller
 /// waits for its result.
-const PAUSE_PER_CHECK: u32 = 20;
+const CHECK_THROTTLE_FACTOR: u32 = 20;
 
 /// Minimum pause after a check of the journal.
 const MIN_CHECK_PAUSE: Duration = Duration::from_millis(10);
@@ -161,7 +161,7 @@ async fn check_unread(
                 tracing::error!(%participant, %error, "journal damaged or unreadable in a part that is needed only if the branch table is lost");
             }
         }
-        let pause = (begun.elapsed() * PAUSE_PER_CHECK).max(MIN_CHECK_PAUSE);
+        let pause = (begun.elapsed() * CHECK_THROTTLE_FACTOR).max(MIN_CHECK_PAUSE);
         tokio::select! {
             () = lifecycle.stopping() => return,
             () = sleep(pause) => {}

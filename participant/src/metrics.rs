@@ -368,7 +368,7 @@ impl Gauges {
         clippy::cast_precision_loss,
         reason = "a gauge is a float, and counts stay far below 2^53"
     )]
-    pub(crate) fn show(&self, levels: GaugeValues) {
+    pub(crate) fn set(&self, levels: GaugeValues) {
         self.in_doubt.set(levels.in_doubt as f64);
         self.oldest_in_doubt
             .set(levels.oldest.unwrap_or_default().as_secs_f64());
@@ -378,7 +378,7 @@ impl Gauges {
     }
 
     /// Without a certificate the remaining time is infinite.
-    pub(crate) fn show_certificate(&self, credentials: Option<&Credentials>) {
+    pub(crate) fn set_certificate(&self, credentials: Option<&Credentials>) {
         let until = |time: fn(&Credentials) -> SystemTime| {
             credentials.map_or(f64::INFINITY, |credentials| {
                 let remaining = time(credentials).duration_since(SystemTime::now());

@@ -33,11 +33,11 @@ pub(crate) async fn observe(
             in_flight,
             registered,
         };
-        gauges.show(levels);
-        gauges.show_certificate(credentials.as_ref());
+        gauges.set(levels);
+        gauges.set_certificate(credentials.as_ref());
         // All are cancel-safe.
         tokio::select! {
-            _ = lifecycle.stopped() => return gauges.show(GaugeValues { registered: false, ..levels }),
+            _ = lifecycle.stopped() => return gauges.set(GaugeValues { registered: false, ..levels }),
             () = lifecycle.registered(), if !registered => {}
             () = tokio::time::sleep(REFRESH_INTERVAL) => {}
         }

@@ -85,7 +85,7 @@ impl Interceptor for IdentityHeader {
 }
 
 /// Adds the identity of the caller's cluster to one call between its nodes.
-pub fn name_cluster(metadata: &mut MetadataMap, identity: ClusterIdentity) {
+pub fn add_cluster_identity(metadata: &mut MetadataMap, identity: ClusterIdentity) {
     // Hexadecimal digits are a valid header value.
     if let Ok(value) = identity.to_string().parse() {
         metadata.insert(CLUSTER, value);
@@ -97,7 +97,10 @@ pub fn name_cluster(metadata: &mut MetadataMap, identity: ClusterIdentity) {
 /// # Errors
 ///
 /// `MALFORMED` if it is not an identity.
-pub fn named_identity(metadata: &MetadataMap, caller: Caller) -> Result<Option<ClusterIdentity>, Status> {
+pub fn identity_from_metadata(
+    metadata: &MetadataMap,
+    caller: Caller,
+) -> Result<Option<ClusterIdentity>, Status> {
     let Some(value) = metadata.get(caller.key()) else {
         return Ok(None);
     };
@@ -115,7 +118,7 @@ pub fn named_identity(metadata: &MetadataMap, caller: Caller) -> Result<Option<C
 /// `WRONG_CLUSTER`, with the remedy.
 pub fn check_identity(settings: Option<Settings>, metadata: &MetadataMap) -> Result<(), Status> {
     let ours = settings.map_or("none".to_owned(), |settings| settings.identity.to_string());
-    if let Some(expected) = named_identity(metadata, Caller::Cluster)?
+    if let Some(expected) = identity_from_metadata(metadata, Caller::Cluster)?
         && settings.is_none_or(|settings| settings.identity != expected)
     {
         return Err(refusal(
@@ -126,7 +129,7 @@ pub fn check_identity(settings: Option<Settings>, metadata: &MetadataMap) -> Res
             ),
         ));
     }
-    if let Some(known) = named_identity(metadata, Caller::Participant)?
+    if let Some(known) = identity_from_metadata(metadata, Caller::Participant)?
         && settings.is_none_or(|settings| !settings.admits(known))
     {
         let cause = match settings.is_some_and(|settings| !settings.predecessors.is_empty()) {
@@ -162,7 +165,7 @@ pub fn check_coordinator(
     ours: Option<ClusterIdentity>,
     metadata: &MetadataMap,
 ) -> Result<(), Status> {
-    match (named_identity(metadata, Caller::Cluster)?, ours) {
+    match (identity_from_metadata(metadata, Caller::Cluster)?, ours) {
         (Some(theirs), Some(ours)) if theirs != ours => Err(refusal(
             ErrorReason::WrongCluster,
             format!(

@@ -210,7 +210,7 @@ fn isolation<S: Service>(run: &mut Run<S>, expected: &ExpectedEffects) -> Result
 fn commit_under_contention<S: Service>(run: &mut Run<S>, expected: &ExpectedEffects) -> Result<(), String> {
     let (operation, rival) = (run.operations.operation.clone(), run.operations.rival.clone());
     run.yes(1, &operation, "with fresh data")?;
-    run.commit_beside(1, &rival)?;
+    run.commit_contended(1, &rival)?;
     check_effects(run, &expected.after, "a commit, and aborts of all others")
 }
 

@@ -331,14 +331,14 @@ impl<S: Service> Run<S> {
     }
 
     /// Commits while many operations wait for resources that the transaction holds.
-    pub(crate) fn commit_beside(&mut self, number: u8, rival: &Bytes) -> Result<(), String> {
+    pub(crate) fn commit_contended(&mut self, number: u8, rival: &Bytes) -> Result<(), String> {
         let others = (100..100 + CONCURRENT_OPERATIONS).map(|other| {
             let prepare = Message::Prepare(other, rival.clone());
             (prepare, Message::Abort(other))
         });
         match self
             .ensure_running()?
-            .commit_beside(&Message::Commit(number), others.collect())
+            .commit_contended(&Message::Commit(number), others.collect())
         {
             CallResult::Answered(true) => Ok(()),
             CallResult::Answered(false) => Err(format!(

@@ -196,7 +196,7 @@ impl<M: ResourceManager> RunningService<M> {
 
     /// Sends a Commit while other transactions run; each of them gets a Prepare, and an Abort after its vote. Returns whether the Commit
     /// was acknowledged in time. If it was not, first cancels the other transactions' `prepare` calls and waits for the acknowledgement.
-    pub(crate) fn commit_beside(
+    pub(crate) fn commit_contended(
         &mut self,
         commit: &Message,
         others: Vec<(Message, Message)>,

@@ -48,11 +48,11 @@ impl Draft {
 
     /// Reads a node's configuration file in an environment that is meant for another node. Environment variables therefore apply only to
     /// keys that the file lacks.
-    pub(crate) fn load_beside_another(file: &Path) -> Result<Self, ConfigError> {
-        Ok(Self::beside_another(&read_text(file)?, &process_environment))
+    pub(crate) fn load_preferring_file(file: &Path) -> Result<Self, ConfigError> {
+        Ok(Self::preferring_file(&read_text(file)?, &process_environment))
     }
 
-    pub(super) fn beside_another(text: &str, environment: &dyn Fn(&str) -> Option<OsString>) -> Self {
+    pub(super) fn preferring_file(text: &str, environment: &dyn Fn(&str) -> Option<OsString>) -> Self {
         let (_, findings) = File::read(text);
         let is_in_file = |key: &str| matches!(findings.sources().of(key), Source::File { .. });
         Self::new(text, &|variable| match key_of(variable).is_some_and(is_in_file) {

@@ -310,14 +310,14 @@ fn a_file_has_precedence_over_the_environment_of_another_node() {
     };
     let file = Path::new("node1.toml");
     let sample = Config::parse(SAMPLE, file).unwrap();
-    let read = Draft::beside_another(SAMPLE, &environment).finish(file).unwrap();
+    let read = Draft::preferring_file(SAMPLE, &environment).finish(file).unwrap();
     assert_eq!(
         (read.node, &read.data, &read.peers),
         (NodeId(1), &sample.data, &sample.peers)
     );
     // Only keys that the file lacks are read from the environment.
     let data = SAMPLE.lines().find(|line| line.starts_with("data = ")).unwrap();
-    let read = Draft::beside_another(&sample_with(data, ""), &environment)
+    let read = Draft::preferring_file(&sample_with(data, ""), &environment)
         .finish(file)
         .unwrap();
     assert_eq!((read.node, read.data.as_path()), (NodeId(1), Path::new("/data")));

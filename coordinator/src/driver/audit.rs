@@ -181,7 +181,7 @@ impl Driver {
         let now = majority_time.unwrap_or_else(|| shared.time.wall_clock());
         let clock = &self.requests.auditor.clock;
         let mut clock = clock.lock().unwrap_or_else(PoisonError::into_inner);
-        clock.date(entry.id(), now, &recorded)
+        clock.assign_timestamp(entry.id(), now, &recorded)
     }
 }
 

@@ -32,7 +32,8 @@ impl LagMeter {
 
     /// Records that this node has applied its own proposal.
     pub(crate) fn note_own_commit(&self, proposed_at: Instant) {
-        self.lock().lead(proposed_at.duration_since(self.started));
+        self.lock()
+            .note_own_commit(proposed_at.duration_since(self.started));
     }
 
     /// How far this node's table is behind the leader's; none if it has not caught up since its start.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use tonic::metadata::MetadataValue;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
-use unanimo_proto::identity::name_cluster;
+use unanimo_proto::identity::add_cluster_identity;
 use unanimo_proto::transport::{Connector, Deadline, MAX_MESSAGE_BYTES};
 use unanimo_proto::v1::coordinator_client::CoordinatorClient;
 use unanimo_proto::{forward_version, never_sent};
@@ -81,7 +81,7 @@ impl Forwarder {
         set_caller(request.metadata_mut(), &extensions)?;
         // A stale address may lead to another cluster of the same name (R11).
         if let Some(settings) = self.replica.settings() {
-            name_cluster(request.metadata_mut(), settings.identity);
+            add_cluster_identity(request.metadata_mut(), settings.identity);
         }
         if let Some(origin) = metadata.get(ORIGIN) {
             request.metadata_mut().insert(ORIGIN, origin.clone());

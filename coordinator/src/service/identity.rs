@@ -2,7 +2,7 @@
 
 use tonic::service::Interceptor;
 use tonic::{Request, Status};
-use unanimo_proto::identity::{Caller, check_identity, named_identity};
+use unanimo_proto::identity::{Caller, check_identity, identity_from_metadata};
 
 use super::status::no_leader;
 use crate::driver::Driver;
@@ -24,7 +24,7 @@ impl Interceptor for IdentityCheck {
         let settings = self.driver.settings();
         check_identity(settings, request.metadata()).map_err(|error| {
             // A follower may lag, and not have applied the cluster's identity or the latest `accept-participants` yet.
-            let participant = named_identity(request.metadata(), Caller::Participant);
+            let participant = identity_from_metadata(request.metadata(), Caller::Participant);
             let may_lag = settings.is_none() || participant.is_ok_and(|named| named.is_some());
             if may_lag && !self.driver.is_ready() {
                 no_leader()

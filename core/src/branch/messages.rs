@@ -176,7 +176,7 @@ pub enum BranchEffect {
     /// Make the record durable, **then** continue with [`BranchInput::Recorded`]; no message may be sent before that.
     Record(Record),
     /// Append the record without waiting for an fsync: losing it in a crash breaks no rule (R4).
-    Note(Record),
+    RecordUnforced(Record),
     /// Send the vote in reply to all pending Prepares, including the current input if it is one.
     Vote(Vote),
     /// Send the vote only in reply to the Prepare that is the current input.

@@ -20,7 +20,12 @@ pub struct AuditClock {
 impl AuditClock {
     /// The timestamp of an entry: `now`, or just after the latest earlier entry if that is later. Entries that are `SKEW` or more ahead of
     /// `now` are ignored. A retry gets the same timestamp, so the trail deduplicates it. `recorded` has the ids of the trail's entries.
-    pub fn date(&mut self, entry: AuditId, now: Timestamp, recorded: &BTreeSet<AuditId>) -> Timestamp {
+    pub fn assign_timestamp(
+        &mut self,
+        entry: AuditId,
+        now: Timestamp,
+        recorded: &BTreeSet<AuditId>,
+    ) -> Timestamp {
         let known = || recorded.iter().chain(&self.recent);
         let is_same = |known: &&AuditId| (known.outcome, known.number) == (entry.outcome, entry.number);
         if let Some(earlier) = known().find(is_same) {
@@ -67,7 +72,7 @@ mod tests {
             (1, 300_000, 100_500),
         ] {
             // The clock ignores the time in the given id.
-            let dated = clock.date(id(7, number), Timestamp::from_unix_ms(now), &recorded);
+            let dated = clock.assign_timestamp(id(7, number), Timestamp::from_unix_ms(now), &recorded);
             assert_eq!(dated.unix_ms(), time, "{number}");
         }
     }

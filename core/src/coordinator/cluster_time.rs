@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use super::Refusal;
 use crate::mutants::{self, Mutant};
-use crate::table::{CATCH_UP, Horizon, Settings, longest_time_step, retained_for};
+use crate::table::{CATCH_UP, Horizon, Settings, max_time_step, retained_for};
 use crate::{Timestamp, TransactionId};
 
 /// The wall clocks of the voters that answered the leader.
@@ -50,7 +50,7 @@ pub struct ClusterClock {
 
 impl ClusterClock {
     /// Called when the node becomes the leader. Time that passed before is not counted.
-    pub fn lead(&mut self, term: u64, now: Duration) {
+    pub fn become_leader(&mut self, term: u64, now: Duration) {
         if term != self.term {
             self.first = None;
         }
@@ -127,7 +127,7 @@ impl ClusterClock {
 
 /// The next cluster time. It advances by slightly more than `elapsed`, capped by the maximum step and by the majority's clocks.
 fn next_time(known: Timestamp, low: Timestamp, elapsed: Duration, window: Duration) -> Timestamp {
-    let step = (elapsed + elapsed / CATCH_UP).min(longest_time_step(window));
+    let step = (elapsed + elapsed / CATCH_UP).min(max_time_step(window));
     low.min(known.after(step)).max(known)
 }
 
@@ -218,7 +218,7 @@ mod tests {
     fn a_clock_jump_does_not_overtake_a_pending_initial_time() {
         let mut clock = ClusterClock::default();
         let mut first = |term, shown, now| {
-            clock.lead(term, now);
+            clock.become_leader(term, now);
             let horizon = clock.advance(&clocks(shown, &[shown], 3), Horizon::default(), DAY, now);
             horizon.map(|horizon| horizon.time)
         };

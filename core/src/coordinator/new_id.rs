@@ -29,7 +29,7 @@ impl ReplicationLag {
     }
 
     /// Records that the node has applied its own proposal. The lag counts from `proposed_at`, because the node may have been deposed since.
-    pub fn lead(&mut self, proposed_at: Duration) {
+    pub fn note_own_commit(&mut self, proposed_at: Duration) {
         self.current_at = self.current_at.max(Some(proposed_at));
     }
 
@@ -178,9 +178,9 @@ mod tests {
         // The leader has lost its quorum.
         lag.receive(5200, 5200, SECOND * 9);
         assert_eq!(lag.measure(5200, SECOND * 9), Some(SECOND * 5));
-        lag.lead(SECOND * 10);
+        lag.note_own_commit(SECOND * 10);
         // An earlier proposal is applied late.
-        lag.lead(SECOND);
+        lag.note_own_commit(SECOND);
         assert_eq!(lag.measure(5300, SECOND * 11), Some(SECOND));
     }
 

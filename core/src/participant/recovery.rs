@@ -28,13 +28,13 @@ impl Recovery {
     pub fn of(records: impl IntoIterator<Item = (Position, Record)>) -> Result<Self, Contradiction> {
         let mut recovery = Self::default();
         for (position, record) in records {
-            recovery.take(position, record)?;
+            recovery.apply(position, record)?;
         }
         Ok(recovery)
     }
 
     /// Replays the next record.
-    pub fn take(&mut self, position: Position, record: Record) -> Result<(), Contradiction> {
+    pub fn apply(&mut self, position: Position, record: Record) -> Result<(), Contradiction> {
         let transaction = match &record {
             Record::Started { .. } | Record::Registered { .. } | Record::Closed { .. } => return Ok(()),
             Record::Prepared(transaction, _)

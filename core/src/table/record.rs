@@ -62,7 +62,8 @@ impl DecisionRecord {
         settings: Option<Settings>,
     ) -> bool {
         let needed = self.needs_acknowledgements() && !self.is_ended() && !mutants::is_on(Mutant::M14);
-        let outlived = settings.is_none_or(|settings| settings.has_outlived(self.recorded, horizon.time));
+        let outlived =
+            settings.is_none_or(|settings| settings.is_past_retention(self.recorded, horizon.time));
         horizon.has_closed(transaction) && outlived && !needed
     }
 }

@@ -64,7 +64,7 @@ pub struct Settings {
 
 impl Settings {
     /// Whether the retention window of a decision that was recorded at this cluster time has passed.
-    pub(super) fn has_outlived(&self, recorded: Timestamp, now: Timestamp) -> bool {
+    pub(super) fn is_past_retention(&self, recorded: Timestamp, now: Timestamp) -> bool {
         let recorded = recorded.max(self.since);
         now >= recorded.after(retained_for(self.window)) || mutants::is_on(Mutant::M31)
     }
@@ -197,7 +197,7 @@ pub fn time_step(window: Duration) -> Duration {
 }
 
 /// Maximum step of cluster time. A record gets the time of the preceding step, so its timestamp may be early by this much.
-pub fn longest_time_step(window: Duration) -> Duration {
+pub fn max_time_step(window: Duration) -> Duration {
     time_step(window) * 2
 }
 
@@ -206,7 +206,7 @@ pub fn longest_time_step(window: Duration) -> Duration {
 ///
 /// [`apply`](super::apply) depends on the result, so a change of this formula needs a new [`Level`].
 pub fn retained_for(window: Duration) -> Duration {
-    window + window / CATCH_UP + longest_time_step(window)
+    window + window / CATCH_UP + max_time_step(window)
 }
 
 #[cfg(test)]

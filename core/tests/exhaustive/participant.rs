@@ -662,7 +662,7 @@ impl State {
                     }
                 }
                 BranchEffect::Abort { .. } => _ = changed.work.insert((transaction, Work::Abort)),
-                BranchEffect::Note(record) => changed.tail.push(record),
+                BranchEffect::RecordUnforced(record) => changed.tail.push(record),
                 BranchEffect::Record(record) => {
                     let confirms_early = !record.must_be_durable();
                     changed.tail.push(record);

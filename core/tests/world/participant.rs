@@ -397,7 +397,7 @@ impl World {
                 }
                 BranchEffect::Commit { .. } => self.start_work(at, Work::Commit(id)),
                 BranchEffect::Abort { .. } => self.start_work(at, Work::Abort(id)),
-                BranchEffect::Note(record) => {
+                BranchEffect::RecordUnforced(record) => {
                     self.write(at, record, true);
                 }
                 BranchEffect::Record(record) => {

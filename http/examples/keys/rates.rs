@@ -119,7 +119,7 @@ async fn without_key(State(pool): State<Arc<Pool<Service>>>, Path(number): Path<
         lease.connection.begin().await?;
         let placed = place(&mut lease.connection, number).await?;
         lease.connection.commit().await?;
-        lease.give_back();
+        lease.release();
         Ok::<_, BoxError>(placed)
     };
     placed.await.map_err(server_error)

@@ -146,7 +146,7 @@ impl<D: Database> Store<D> {
                 Dialect::Postgres => postgres::commit(sql, &request.id, &record).await?,
                 Dialect::MariaDb => mariadb::commit(sql, request, &record).await?,
             }
-            lease.give_back();
+            lease.release();
             Ok(())
         });
         with_default_timeout(committed).await
@@ -163,7 +163,7 @@ impl<D: Database> Store<D> {
                     Dialect::Postgres => postgres::remove_old(sql, self.retention).await?,
                     Dialect::MariaDb => mariadb::remove_old(sql, self.retention).await?,
                 };
-                lease.give_back();
+                lease.release();
                 Ok(removed)
             });
             let step = step.await?;
@@ -182,7 +182,7 @@ async fn confirm<C: Connection>(mut lease: Lease<C>, request: &Identity) -> Resu
         Dialect::Postgres => postgres::confirm(sql, &request.id).await?,
         Dialect::MariaDb => mariadb::confirm(sql, &request.id).await?,
     }
-    lease.give_back();
+    lease.release();
     Ok(())
 }
 
@@ -194,7 +194,7 @@ pub(crate) async fn roll_back<C: Connection>(mut lease: Lease<C>) {
         Dialect::MariaDb => with_default_timeout(mariadb::roll_back(sql)).await,
     };
     if done.is_ok() {
-        lease.give_back();
+        lease.release();
     }
 }
 

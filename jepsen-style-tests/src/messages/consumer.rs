@@ -203,7 +203,7 @@ impl Shop {
             sql.execute(insert, &[&order.key, &order.number]).await?;
         }
         sql.commit().await?;
-        lease.give_back();
+        lease.release();
         Ok(())
     }
 

@@ -27,7 +27,7 @@ use crate::source::Source;
 use crate::stored_offsets::StoredOffsets;
 
 /// Interval at which a member checks its connections, and refreshes the topic's metadata.
-const CHECK_EVERY: Duration = Duration::from_secs(5);
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Maximum interval of heartbeats. A new member waits until all others have rejoined, and they learn of the rebalance from the reply to a
 /// heartbeat.
@@ -155,7 +155,7 @@ impl<'a> Member<'a> {
             stored: stored.clone(),
             consumer: OnceLock::new(),
         });
-        let client = connect(options, Some(CHECK_EVERY)).await?;
+        let client = connect(options, Some(CHECK_INTERVAL)).await?;
         let consumer = client
             .consumer(&source.group)
             .enable_auto_commit(false)
@@ -323,7 +323,7 @@ impl<'a> Member<'a> {
     pub(crate) async fn monitor_connections(&self) -> Failure {
         let mut turn = 0_usize;
         loop {
-            sleep(CHECK_EVERY).await;
+            sleep(CHECK_INTERVAL).await;
             if let Err(failure) = self.check_connections(turn).await {
                 return failure;
             }

@@ -17,7 +17,7 @@ use crate::source::Source;
 const RETRY_AFTER: Duration = Duration::from_millis(500);
 
 /// Interval of offset commits. After a crash, messages acknowledged since the last commit are redelivered.
-const COMMIT_EVERY: Duration = Duration::from_millis(500);
+const COMMIT_INTERVAL: Duration = Duration::from_millis(500);
 
 pub(crate) struct Reader {
     source: Source,
@@ -51,12 +51,12 @@ impl Reader {
 
     async fn read(&self, member: &Member<'_>) -> Result<Infallible, Failure> {
         let limit = prefetch_limit(self.source.options.prefetch);
-        let mut next_commit = Instant::now() + COMMIT_EVERY;
+        let mut next_commit = Instant::now() + COMMIT_INTERVAL;
         loop {
             if Instant::now() >= next_commit {
                 member.commit().await?;
                 member.rewind().await?;
-                next_commit = Instant::now() + COMMIT_EVERY;
+                next_commit = Instant::now() + COMMIT_INTERVAL;
             }
             let room = timeout_at(next_commit, member.progress.held.room(limit)).await;
             let records = if room.is_ok() {

@@ -18,7 +18,7 @@ use crate::NatsOptions;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Ping interval. The client closes a connection at the third ping without an answer.
-const PING_EVERY: Duration = Duration::from_secs(5);
+const PING_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A connection to the server. It never reconnects by itself. The caller opens a new connection instead, so the files with secrets are read
 /// again, and the buffered messages of timed-out calls are never sent.
@@ -62,7 +62,7 @@ impl Connection {
         let settings = ConnectOptions::with_auth_callback(log_in)
             .name("unanimo")
             .connection_timeout(CONNECT_TIMEOUT)
-            .ping_interval(PING_EVERY)
+            .ping_interval(PING_INTERVAL)
             // Limits consecutive connection attempts, including reconnects, to one for each server. Zero would mean unlimited.
             .max_reconnects(servers.len())
             .tls_client_config(tls(options.certificates.as_deref()).await?)

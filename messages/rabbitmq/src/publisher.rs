@@ -24,7 +24,7 @@ use crate::target::{Target, UrlError};
 const CHANNELS: u16 = 256;
 
 /// Interval at which a waiting `publish` checks whether the server has blocked the connection.
-const CHECK_EVERY: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Publishes to an exchange. One connection carries up to 256 messages at a time.
 pub struct RabbitMqPublisher {
@@ -111,7 +111,7 @@ impl Publisher for RabbitMqPublisher {
                 )
                 .into());
             }
-            match timeout(CHECK_EVERY, &mut sending).await {
+            match timeout(CHECK_INTERVAL, &mut sending).await {
                 Ok(sent) => return self.check_confirmation(&sent?, &message.topic),
                 Err(_) if started.elapsed() < self.confirm_timeout => {}
                 Err(_) => {

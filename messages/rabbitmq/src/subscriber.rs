@@ -21,7 +21,7 @@ use crate::target::{Target, UrlError};
 
 /// Interval at which a waiting subscription checks its connection, because the client may not report a connection that is lost while the
 /// subscription begins.
-const CHECK_EVERY: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Consumes a queue. Without `x-single-active-consumer` several subscribers share its messages, and may process messages of one key out
 /// of order. RabbitMQ 4 drops a message of a quorum queue after 20 unacknowledged deliveries, unless `x-delivery-limit` is -1.
@@ -109,7 +109,7 @@ impl Subscription {
             if !self.connection.status().connected() {
                 return self.consumer.next().now_or_never().flatten();
             }
-            if let Ok(next) = timeout(CHECK_EVERY, self.consumer.next()).await {
+            if let Ok(next) = timeout(CHECK_INTERVAL, self.consumer.next()).await {
                 return next;
             }
         }

@@ -16,11 +16,11 @@ use crate::outage::Outage;
 use crate::sql::BoxError;
 
 /// Interval at which a process looks for blocked keys that are due for a retry.
-const RETRY_EVERY: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Interval of clean-ups. The first one is delayed, too, because after a long outage the broker first redelivers old messages, and
 /// the inbox needs their marks to recognize them.
-const CLEAN_UP_EVERY: Duration = Duration::from_secs(3600);
+const CLEAN_UP_INTERVAL: Duration = Duration::from_secs(3600);
 
 /// Retries blocked keys until the consumer stops.
 pub(super) async fn run_retry_loop<D: Database>(work: Arc<Work<D>>) {
@@ -30,7 +30,7 @@ pub(super) async fn run_retry_loop<D: Database>(work: Arc<Work<D>>) {
         work.inbox.consumer(),
         "cannot settle a dead letter; its key stays blocked, and the message is retried",
     ));
-    let mut next_poll = Instant::now() + RETRY_EVERY;
+    let mut next_poll = Instant::now() + RETRY_INTERVAL;
     loop {
         select! {
             biased;
@@ -39,7 +39,7 @@ pub(super) async fn run_retry_loop<D: Database>(work: Arc<Work<D>>) {
                 if let Some(blocked) = work.database.note(work.queue.count().await) {
                     work.metrics.set_blocked(blocked);
                 }
-                next_poll = Instant::now() + RETRY_EVERY;
+                next_poll = Instant::now() + RETRY_INTERVAL;
             }
             // Polling alone would drain a backlog at only `parallel` keys per interval.
             Some(_) = keys.join_next() => {}
@@ -123,11 +123,11 @@ pub(super) async fn run_cleanup_loop<D: Database>(work: Arc<Work<D>>) {
         .note(work.queue.keep_marks(&work.inbox).await)
         .is_none()
     {
-        if !work.pause(RETRY_EVERY).await {
+        if !work.pause(RETRY_INTERVAL).await {
             return;
         }
     }
-    while work.pause(CLEAN_UP_EVERY).await {
+    while work.pause(CLEAN_UP_INTERVAL).await {
         outage.note(work.queue.clean_up(&work.inbox).await);
     }
 }

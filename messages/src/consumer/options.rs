@@ -39,7 +39,7 @@ impl Default for ConsumerOptions {
 
 impl ConsumerOptions {
     /// The backoff after this many failed attempts.
-    pub(super) fn pause_after(&self, attempts: u32) -> Duration {
+    pub(super) fn backoff_after(&self, attempts: u32) -> Duration {
         const LONGEST: Duration = Duration::from_secs(600);
         let factor = 4_u32.saturating_pow(attempts.saturating_sub(1));
         self.pause.saturating_mul(factor).min(LONGEST)
@@ -53,9 +53,9 @@ mod tests {
     #[test]
     fn the_default_attempts_take_half_an_hour() {
         let options = ConsumerOptions::default();
-        let pauses = (1..options.attempts).map(|attempts| options.pause_after(attempts));
+        let pauses = (1..options.attempts).map(|attempts| options.backoff_after(attempts));
         let minutes = pauses.sum::<Duration>().as_secs() / 60;
         assert!((25..35).contains(&minutes), "{minutes}");
-        assert_eq!(options.pause_after(u32::MAX), Duration::from_secs(600));
+        assert_eq!(options.backoff_after(u32::MAX), Duration::from_secs(600));
     }
 }

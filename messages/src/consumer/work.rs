@@ -140,7 +140,7 @@ impl<D: Database> Work<D> {
             if let Some(outcome) = settled {
                 return outcome;
             }
-            let pause = self.options.pause_after(failures).min(MAX_OUTAGE_BACKOFF);
+            let pause = self.options.backoff_after(failures).min(MAX_OUTAGE_BACKOFF);
             if !self.pause(pause).await {
                 break;
             }
@@ -173,7 +173,7 @@ impl<D: Database> Work<D> {
                         select! {
                             () = self.stop.cancelled() => return Ok(Outcome::Stopped),
                             () = self.room_needed.notified(), if attempts >= QUICK_ATTEMPTS => max_attempts = attempts + 1,
-                            () = sleep(self.options.pause_after(attempts)) => {}
+                            () = sleep(self.options.backoff_after(attempts)) => {}
                         }
                     }
                     // Returns an error if the database is unavailable. That may also be why the attempt failed, so the caller starts
@@ -220,7 +220,7 @@ impl<D: Database> Work<D> {
                 return Ok(Some(Outcome::Handled));
             }
         }
-        let waits = self.queue.wait_behind(delivered).await;
+        let waits = self.queue.enqueue_if_blocked(delivered).await;
         let waits = waits.map_err(SettleError::NotStored)?;
         Ok(waits.then_some(Outcome::SetAside))
     }
@@ -273,7 +273,7 @@ impl<D: Database> Work<D> {
     pub(super) fn reason<'a>(&self, error: &'a AttemptError, attempts: u32) -> Reason<'a> {
         let (error, pause) = match error {
             AttemptError::Transient(error) if attempts < self.options.attempts => {
-                (error, Some(self.options.pause_after(attempts)))
+                (error, Some(self.options.backoff_after(attempts)))
             }
             AttemptError::Transient(error) | AttemptError::Permanent(error) => (error, None),
         };
@@ -331,7 +331,7 @@ mod tests {
         let options = ConsumerOptions::default();
         let pauses = |attempts| {
             (1..attempts)
-                .map(|number| options.pause_after(number))
+                .map(|number| options.backoff_after(number))
                 .sum::<Duration>()
         };
         assert!(pauses(QUICK_ATTEMPTS) < Duration::from_secs(1));

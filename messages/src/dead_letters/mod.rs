@@ -156,7 +156,7 @@ impl<D: Database> DeadLetters<D> {
                 micros_after(Duration::ZERO)
             })
             .await?;
-            lease.give_back();
+            lease.release();
             Ok(())
         });
         Ok(removed.await?)

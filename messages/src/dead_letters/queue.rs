@@ -85,7 +85,7 @@ impl<D: Database> Queue<D> {
         with_default_timeout(async {
             let mut lease = self.pool.take().await?;
             inbox.keep_marks(&mut lease.connection).await?;
-            lease.give_back();
+            lease.release();
             Ok(())
         })
         .await
@@ -121,7 +121,7 @@ impl<D: Database> Queue<D> {
     }
 
     /// Queues a message if its key is blocked. Returns false if the key is free.
-    pub(crate) async fn wait_behind(&self, delivered: &MessageResult) -> Result<bool, BoxError> {
+    pub(crate) async fn enqueue_if_blocked(&self, delivered: &MessageResult) -> Result<bool, BoxError> {
         with_default_timeout(async {
             let ordering_key = dead_letter_ordering_key(delivered);
             let key = [Value::Text(&self.consumer), Value::Text(&ordering_key)];
@@ -134,7 +134,7 @@ impl<D: Database> Queue<D> {
                 self.add(sql, &ordering_key, delivered).await?;
             }
             sql.commit().await?;
-            lease.give_back();
+            lease.release();
             Ok(is_blocked)
         })
         .await
@@ -188,7 +188,7 @@ impl<D: Database> Queue<D> {
             }
             self.add(sql, &ordering_key, delivered).await?;
             sql.commit().await?;
-            lease.give_back();
+            lease.release();
             Ok(())
         })
         .await
@@ -244,7 +244,7 @@ impl<D: Database> Queue<D> {
                     claims.push(claim);
                 }
             }
-            lease.give_back();
+            lease.release();
             Ok(claims)
         })
         .await
@@ -257,7 +257,7 @@ impl<D: Database> Queue<D> {
             let is_held = self
                 .extend_claim(&mut lease.connection, claim, lease_time)
                 .await?;
-            lease.give_back();
+            lease.release();
             Ok(is_held)
         })
         .await
@@ -322,11 +322,11 @@ impl<D: Database> Queue<D> {
             if !stored.first().is_some_and(is_same) {
                 self.extend_claim(sql, claim, Duration::ZERO).await?;
                 sql.commit().await?;
-                lease.give_back();
+                lease.release();
                 return Ok(false);
             }
             let left = remove(sql, key, number, due).await?;
-            lease.give_back();
+            lease.release();
             claim.due = next;
             claim.attempts = 0;
             Ok(left == Some(next))

@@ -133,7 +133,7 @@ impl<D: Database> OffsetTable for Pool<D> {
                 write_checkpoint(sql, key, *next).await?;
             }
             sql.commit().await?;
-            lease.give_back();
+            lease.release();
             Ok(next)
         }))
     }
@@ -142,7 +142,7 @@ impl<D: Database> OffsetTable for Pool<D> {
         Box::pin(with_default_timeout(async move {
             let mut lease = self.take().await?;
             write_checkpoint(&mut lease.connection, key, next).await?;
-            lease.give_back();
+            lease.release();
             Ok(())
         }))
     }
@@ -171,7 +171,7 @@ impl<D: Database> OffsetTable for Pool<D> {
                     }
                 }
             }
-            lease.give_back();
+            lease.release();
             Ok(())
         }))
     }
@@ -184,7 +184,7 @@ impl<D: Database> OffsetTable for Pool<D> {
             sql.execute(DELETE_ALL.text(sql.dialect()), &key).await?;
             write_checkpoint(sql, key, next).await?;
             sql.commit().await?;
-            lease.give_back();
+            lease.release();
             Ok(())
         }))
     }

@@ -197,7 +197,7 @@ impl Store for MariaDbStore {
             }
             if is_released {
                 self.outbox.run(DELETE_RELEASED).await?;
-                self.read_again().await?;
+                self.rewind().await?;
             }
         }
         // The list in the query starts with the empty string, which matches no topic. It is written `x''`, because an `sql_mode` may turn
@@ -251,7 +251,7 @@ impl Store for MariaDbStore {
         Ok(Page { rows, has_more })
     }
 
-    async fn read_again(&mut self) -> Result<(), BoxError> {
+    async fn rewind(&mut self) -> Result<(), BoxError> {
         self.gaps = Gaps::default();
         Ok(())
     }

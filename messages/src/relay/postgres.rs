@@ -242,7 +242,7 @@ impl OutboxDatabase for PostgresDatabase {
             log: None,
         };
         store.outbox.query(ADOPT, &[]).await?;
-        store.read_again().await?;
+        store.rewind().await?;
         let follow = |pause| (Log::follow(Arc::clone(&self.connector)), pause);
         store.log = self.log_pause.map(follow);
         Ok(store)
@@ -312,7 +312,7 @@ impl Store for PostgresStore {
         }
         if is_released {
             self.outbox.query(DELETE_RELEASED, &[]).await?;
-            self.read_again().await?;
+            self.rewind().await?;
         }
         Ok(Page {
             rows,
@@ -332,7 +332,7 @@ impl Store for PostgresStore {
         }
     }
 
-    async fn read_again(&mut self) -> Result<(), BoxError> {
+    async fn rewind(&mut self) -> Result<(), BoxError> {
         let begin = self.outbox.query(BEGIN, &[]).await?;
         let begin = begin.first().ok_or("the database returned no snapshot")?;
         self.read_until = NOTHING.to_owned();
@@ -498,7 +498,7 @@ mod tests {
             .query(insert, &[&positions.as_slice()])
             .await
             .unwrap();
-        store.read_again().await.unwrap();
+        store.rewind().await.unwrap();
         let mut read = Vec::new();
         for _ in positions {
             let page = store.read(&[], 10).await.unwrap();

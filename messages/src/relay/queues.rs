@@ -103,7 +103,7 @@ pub(crate) struct Queues {
     confirmed: Vec<i64>,
     refused: Vec<Refusal>,
     /// Whether the next read starts at the beginning of the outbox, because dropped messages can be sent.
-    must_read_again: bool,
+    must_rewind: bool,
 }
 
 impl Queues {
@@ -119,7 +119,7 @@ impl Queues {
             bytes: 0,
             confirmed: Vec::new(),
             refused: Vec::new(),
-            must_read_again: false,
+            must_rewind: false,
         }
     }
 
@@ -301,7 +301,7 @@ impl Queues {
 
     /// Ends a pass over the outbox. Called when a read reaches the end of the outbox, or when no more messages fit in memory.
     pub(crate) fn end_pass(&mut self) {
-        self.must_read_again |= !self.recovered.is_empty();
+        self.must_rewind |= !self.recovered.is_empty();
     }
 
     pub(crate) fn is_unavailable(&self, topic: &str) -> bool {
@@ -330,8 +330,8 @@ impl Queues {
     }
 
     /// Whether the next read has to start at the beginning of the outbox, because dropped messages can be sent. The call resets this.
-    pub(crate) fn must_read_again(&mut self) -> bool {
-        let must_read = std::mem::take(&mut self.must_read_again);
+    pub(crate) fn must_rewind(&mut self) -> bool {
+        let must_read = std::mem::take(&mut self.must_rewind);
         if must_read {
             self.recovered.clear();
         }
@@ -350,7 +350,7 @@ impl Queues {
 
     /// Whether the relay is idle until the outbox has new messages.
     pub(crate) fn is_idle(&self) -> bool {
-        self.held.is_empty() && self.refused.is_empty() && self.recovered.is_empty() && !self.must_read_again
+        self.held.is_empty() && self.refused.is_empty() && self.recovered.is_empty() && !self.must_rewind
     }
 
     /// Stops sending.
@@ -504,7 +504,7 @@ pub(crate) mod tests {
         assert_eq!((refused[0].position, refused[0].key.as_str()), (1, "a"));
         world.queues.forget_refusals(refused.len());
         assert!(world.queues.refused().is_empty());
-        assert!(!world.queues.must_read_again());
+        assert!(!world.queues.must_rewind());
     }
 
     #[test]
@@ -541,9 +541,9 @@ pub(crate) mod tests {
         world.add("full/a8 d9");
         assert_eq!(world.sent(), "d9");
         assert_eq!(world.queues.excluded_topics(), ["full"]);
-        assert!(!world.queues.must_read_again());
+        assert!(!world.queues.must_rewind());
         world.queues.end_pass();
-        assert!(world.queues.must_read_again() && !world.queues.must_read_again());
+        assert!(world.queues.must_rewind() && !world.queues.must_rewind());
         assert!(world.queues.excluded_topics().is_empty());
         world.add("full/a1 full/b2 full/a3 full/a6 c7 full/a8");
         assert_eq!(world.sent(), "full/a1");
@@ -561,7 +561,7 @@ pub(crate) mod tests {
         assert_eq!(world.sent(), "b2");
         world.confirm("b2");
         world.queues.end_pass();
-        assert!(world.queues.must_read_again());
+        assert!(world.queues.must_rewind());
         // Read again while the first call still runs.
         world.add("a1 b2 a3");
         assert_eq!(world.sent(), "");

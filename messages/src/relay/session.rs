@@ -141,8 +141,8 @@ impl<P: Publisher> RelaySession<P> {
 
     /// Reads messages, if they fit. True if there may be more.
     async fn read(&mut self, store: &mut impl Store) -> Result<bool, BoxError> {
-        if self.queues.must_read_again() {
-            self.send_during(store.read_again()).await?;
+        if self.queues.must_rewind() {
+            self.send_during(store.rewind()).await?;
         }
         self.metrics.set_unavailable(self.queues.count_unavailable());
         if self.queues.room() < PAGE {
@@ -293,7 +293,7 @@ pub(crate) mod tests {
             })
         }
 
-        async fn read_again(&mut self) -> Result<(), BoxError> {
+        async fn rewind(&mut self) -> Result<(), BoxError> {
             self.calls += 1;
             Ok(())
         }
@@ -368,7 +368,7 @@ pub(crate) mod tests {
             })
         }
 
-        async fn read_again(&mut self) -> Result<(), BoxError> {
+        async fn rewind(&mut self) -> Result<(), BoxError> {
             self.after = 0;
             Ok(())
         }
@@ -451,7 +451,7 @@ pub(crate) mod tests {
             }
         }
 
-        async fn read_again(&mut self) -> Result<(), BoxError> {
+        async fn rewind(&mut self) -> Result<(), BoxError> {
             Ok(())
         }
 

@@ -26,7 +26,7 @@ pub(crate) trait OutboxDatabase: Send + Sync + 'static {
 /// The outbox, owned by one relay. After an error it is opened again.
 pub(crate) trait Store: Send {
     /// Reads messages whose commits are durable. Successive reads return the messages of a key in the order of their commits, and each
-    /// message once, until [`read_again`](Self::read_again). Messages of the topics `except` and of stopped keys are left out.
+    /// message once, until [`rewind`](Self::rewind). Messages of the topics `except` and of stopped keys are left out.
     fn read(
         &mut self,
         except: &[String],
@@ -44,7 +44,7 @@ pub(crate) trait Store: Send {
     }
 
     /// Starts again at the first message.
-    fn read_again(&mut self) -> impl Future<Output = Result<(), BoxError>> + Send;
+    fn rewind(&mut self) -> impl Future<Output = Result<(), BoxError>> + Send;
 
     /// Deletes confirmed messages.
     fn delete(&mut self, positions: &[i64]) -> impl Future<Output = Result<(), BoxError>> + Send;

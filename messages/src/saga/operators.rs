@@ -189,7 +189,7 @@ impl<D: Database> Sagas<D> {
                 }
             };
             sql.commit().await?;
-            lease.give_back();
+            lease.release();
             Ok(refused)
         });
         refused.await?.map_or(Ok(()), Err)

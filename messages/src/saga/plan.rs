@@ -12,7 +12,7 @@ use crate::sql::BoxError;
 /// After this time the timer resends a command, because a broker may have lost it, or an operator may have discarded it. The timeout is
 /// long, because the backlog of a slow consumer may also delay a command. But a resent command may repeat a call, so the timeout stays
 /// below one day, a common retention of idempotency keys.
-pub(super) const LOST_AFTER: Duration = Duration::from_secs(12 * 60 * 60);
+pub(super) const RESEND_TIMEOUT: Duration = Duration::from_secs(12 * 60 * 60);
 
 /// The steps of a saga in this version of the service. A stored saga may have begun with another version.
 pub(super) struct Plan<C, S>(pub(super) Vec<Step<C, S>>);
@@ -63,7 +63,7 @@ impl<C, S> Plan<C, S> {
         let deadline = self.deadline(record);
         match is_waiting {
             true => deadline,
-            false => deadline.min(after(now, LOST_AFTER)),
+            false => deadline.min(after(now, RESEND_TIMEOUT)),
         }
     }
 
@@ -202,7 +202,7 @@ mod tests {
 
     #[test]
     fn commands_are_resent_unless_the_saga_waits() {
-        let lost = after(0, LOST_AFTER);
+        let lost = after(0, RESEND_TIMEOUT);
         for (limit, waiting, working) in [(None, NEVER, lost), (Some(60), 60_000_000, 60_000_000)] {
             let mut plan = plan(&["pay"]);
             plan.0[0].limit = limit.map(Duration::from_secs);

@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep};
 use super::Saga;
 use super::command::Command;
 use super::operators::send_command;
-use super::plan::{LOST_AFTER, after};
+use super::plan::{RESEND_TIMEOUT, after};
 use super::record::now;
 use super::tables;
 use crate::database::{Connection as _, Database};
@@ -21,7 +21,7 @@ use crate::sql::{BoxError, Sql as _, Value};
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval at which a process applies its steps' limits to stored sagas. Processes of an earlier version may still store sagas after this
 /// process has started.
-const APPLY_LIMITS_EVERY: Duration = Duration::from_secs(3600);
+const APPLY_LIMITS_INTERVAL: Duration = Duration::from_secs(3600);
 /// Maximum sagas in one query.
 const BATCH: i64 = 1000;
 
@@ -49,7 +49,7 @@ impl<D: Database, S> SagaTimer<D, S> {
             if limits_due <= Instant::now() {
                 applied = self.apply_limits().await;
                 if applied.is_ok() {
-                    limits_due = Instant::now() + APPLY_LIMITS_EVERY;
+                    limits_due = Instant::now() + APPLY_LIMITS_INTERVAL;
                 }
             }
             let woken = self.wake().await;
@@ -102,7 +102,7 @@ impl<D: Database, S> SagaTimer<D, S> {
             begin_read_committed(sql).await?;
             let rows = sql.query(tables::LOCK_DUE.text(dialect), &due).await?;
             if let Some(record) = rows.first().map(tables::read).transpose()? {
-                let next = [Value::Integer(after(now, LOST_AFTER)), due[0], due[1]];
+                let next = [Value::Integer(after(now, RESEND_TIMEOUT)), due[0], due[1]];
                 sql.execute(tables::SET_DUE.text(dialect), &next).await?;
                 let is_late = self.saga.plan.deadline(&record) <= now;
                 // If the saga's commands are blocked, the last one was not lost, but has failed.
@@ -111,7 +111,7 @@ impl<D: Database, S> SagaTimer<D, S> {
                 }
             }
             sql.commit().await?;
-            lease.give_back();
+            lease.release();
             Ok(())
         })
         .await

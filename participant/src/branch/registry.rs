@@ -266,7 +266,7 @@ impl Branches {
             self.count_finish(entry);
         }
         self.arm_deadline_timer(entry, now);
-        if let Err(reason) = self.effects.carry_out(entry, effects, requester) {
+        if let Err(reason) = self.effects.execute(entry, effects, requester) {
             // Pending calls get the reason when the lifecycle stops.
             self.lifecycle.stop(reason);
         }

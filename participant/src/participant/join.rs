@@ -82,7 +82,7 @@ impl Participant {
     }
 
     /// Maximum time for which the work of an interactive transaction is held.
-    pub(crate) fn longest_hold(&self) -> Duration {
+    pub(crate) fn max_hold_time(&self) -> Duration {
         self.inner.options.joined_for_at_most
     }
 

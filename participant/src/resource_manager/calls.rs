@@ -209,7 +209,7 @@ impl ResourceCalls {
     /// Calls `commit` until it succeeds. None if the participant stops, or if an operator has applied the decision.
     pub(crate) async fn commit(&self, transaction: TransactionId, redo: &Bytes) -> Option<Durable> {
         let call = || self.manager.commit(transaction, redo.clone());
-        let committed = self.carry_out(transaction, StuckCall::Commit, Some(redo), call);
+        let committed = self.apply_decision(transaction, StuckCall::Commit, Some(redo), call);
         let durable = committed.await.ok()?;
         // The acknowledgement carries a position of the shared journal, which only a later `sync` returns.
         Some(if self.shared.is_some() {
@@ -249,7 +249,7 @@ impl ResourceCalls {
 
     async fn try_abort(&self, transaction: TransactionId, redo: Option<Bytes>) -> Result<(), Interruption> {
         let call = || self.manager.abort(transaction, redo.clone());
-        self.carry_out(transaction, StuckCall::Abort, redo.as_ref(), call)
+        self.apply_decision(transaction, StuckCall::Abort, redo.as_ref(), call)
             .await
     }
 
@@ -280,7 +280,7 @@ impl ResourceCalls {
     }
 
     /// Applies a decision. After a failure it retries or waits for an operator, and never gives up.
-    async fn carry_out<'a, T>(
+    async fn apply_decision<'a, T>(
         &'a self,
         transaction: TransactionId,
         what: StuckCall,

@@ -22,7 +22,7 @@ pub(crate) struct PendingSync {
     /// Batch size at which the linger ends.
     full_batch: usize,
     /// Notified by the first commit of a batch, and by the commit that fills it.
-    more: Notify,
+    batch_progress: Notify,
     syncing: tokio::sync::Mutex<()>,
 }
 
@@ -33,7 +33,7 @@ impl PendingSync {
         Self {
             commits: Mutex::default(),
             full_batch: FULL_BATCH.min(in_flight / 2).max(1),
-            more: Notify::new(),
+            batch_progress: Notify::new(),
             syncing: tokio::sync::Mutex::default(),
         }
     }
@@ -44,7 +44,7 @@ impl PendingSync {
         let count = commits.len();
         drop(commits);
         if count == 1 || count == self.full_batch {
-            self.more.notify_one();
+            self.batch_progress.notify_one();
         }
     }
 
@@ -70,7 +70,7 @@ impl PendingSync {
 
     async fn wait_for_count(&self, count: usize) {
         while self.lock().len() < count {
-            self.more.notified().await;
+            self.batch_progress.notified().await;
         }
     }
 

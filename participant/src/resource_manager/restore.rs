@@ -170,7 +170,7 @@ impl HoldRestorer {
         missing.failed_rounds += 1;
         let mut at = 0;
         while at < missing.promises.len() {
-            if missing.promises[at].is_lost || !self.restore_again(&mut missing, at).await {
+            if missing.promises[at].is_lost || !self.retry_restore(&mut missing, at).await {
                 at += 1;
             }
         }
@@ -185,7 +185,7 @@ impl HoldRestorer {
             // Another round has restored the holds.
             return true;
         };
-        let is_restored = self.restore_again(&mut missing, at).await;
+        let is_restored = self.retry_restore(&mut missing, at).await;
         if !is_restored {
             let promise = &mut missing.promises[at];
             promise.is_aborted = what == StuckCall::Abort;
@@ -197,7 +197,7 @@ impl HoldRestorer {
     }
 
     /// Calls `restore` for one branch, and removes it from the list on success.
-    async fn restore_again(&self, missing: &mut MissingHolds, at: usize) -> bool {
+    async fn retry_restore(&self, missing: &mut MissingHolds, at: usize) -> bool {
         let promise = &mut missing.promises[at];
         match self.try_restore(promise.transaction, &promise.redo).await {
             Ok(()) => {

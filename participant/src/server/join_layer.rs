@@ -289,7 +289,7 @@ impl Enlistment {
     /// How long the participant holds the work of this call, if that is shorter than the transaction's
     /// remaining time.
     fn hold_ms(&self) -> Option<u32> {
-        let longest = self.call.participant.longest_hold();
+        let longest = self.call.participant.max_hold_time();
         let is_cut = self.call.context.remaining > longest && self.lock().state == BranchState::Joined;
         is_cut.then(|| whole_milliseconds(longest))
     }

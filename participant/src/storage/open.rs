@@ -69,7 +69,7 @@ fn open_from(
     // The journal returns a callback's error only as text, so the typed error is kept here.
     let mut refused = None;
     let mut take = |sequence, bytes: &[u8]| {
-        replay.take(sequence, bytes).map_err(|error| {
+        replay.apply(sequence, bytes).map_err(|error| {
             let text = error.to_string();
             refused = Some(error);
             text.into()

@@ -84,7 +84,7 @@ impl<'a> Replay<'a> {
     }
 
     /// Reads the next record.
-    pub(crate) fn take(&mut self, sequence: Sequence, bytes: &[u8]) -> Result<(), StartError> {
+    pub(crate) fn apply(&mut self, sequence: Sequence, bytes: &[u8]) -> Result<(), StartError> {
         let (owner, record) =
             decode_participant_record(bytes).map_err(|source| StartError::Unreadable { sequence, source })?;
         self.last = sequence;
@@ -106,7 +106,7 @@ impl<'a> Replay<'a> {
                 self.retention.note_stored(*transaction);
             }
         }
-        self.recovery.take(position, record)?;
+        self.recovery.apply(position, record)?;
         self.unfolded += 1;
         if self.unfolded >= RECORDS_PER_FOLD {
             self.fold()?;

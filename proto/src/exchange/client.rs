@@ -212,7 +212,7 @@ impl<E: Exchange> StreamClient<E> {
             return StartedCall::Unary(Box::new(call));
         };
         let (reply, answer) = oneshot::channel();
-        match stream.0.add(call, SendTiming::Soon, ReplyTo::Caller(reply)) {
+        match stream.0.add(call, SendTiming::Urgent, ReplyTo::Caller(reply)) {
             Ok(call) => StartedCall::Streamed {
                 guard: ForgetOnDrop(call),
                 answer,

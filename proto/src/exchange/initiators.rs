@@ -108,7 +108,7 @@ pub fn answer_initiators<C: Coordinator + Clone>(
     stopping: impl Future<Output = ()> + Send + 'static,
 ) -> Response<Answers<Initiators>> {
     let (coordinator, peer) = (coordinator.clone(), Peer::of(calls.extensions()).cloned());
-    let carry_out = move |InitiatorCall { call, until, trace }| {
+    let handler = move |InitiatorCall { call, until, trace }| {
         let (coordinator, peer) = (coordinator.clone(), peer.clone());
         async move {
             let answering = async {
@@ -131,11 +131,7 @@ pub fn answer_initiators<C: Coordinator + Clone>(
             }
         }
     };
-    Response::new(answer::<Initiators, _, _>(
-        calls.into_inner(),
-        stopping,
-        carry_out,
-    ))
+    Response::new(answer::<Initiators, _, _>(calls.into_inner(), stopping, handler))
 }
 
 /// Adds the deadline to a streamed call, as [`DeadlineLayer`](crate::transport::DeadlineLayer) does for a unary call.

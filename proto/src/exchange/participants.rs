@@ -69,14 +69,14 @@ pub fn answer_participant<P: Participant + Clone>(
     stopping: impl Future<Output = ()> + Send + 'static,
 ) -> Response<Answers<Participants>> {
     let (participant, peer) = (participant.clone(), Peer::of(calls.extensions()).cloned());
-    let carry_out = move |call| {
+    let handler = move |call| {
         let (participant, peer) = (participant.clone(), peer.clone());
         async move { call_unary(participant, call, peer).await }
     };
     Response::new(answer::<Participants, _, _>(
         calls.into_inner(),
         stopping,
-        carry_out,
+        handler,
     ))
 }
 

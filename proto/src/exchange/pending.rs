@@ -24,8 +24,8 @@ pub trait Listener<A>: Send + Sync {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SendTiming {
     /// As soon as the connection has room and the ready tasks have run.
-    Soon,
-    /// With the next `Soon` call, or after a linger of one to two milliseconds. No call lingers while a call that [may
+    Urgent,
+    /// With the next `Urgent` call, or after a linger of one to two milliseconds. No call lingers while a call that [may
     /// block](Exchange::may_block) is unanswered.
     Linger,
 }
@@ -157,7 +157,7 @@ impl<E: Exchange> PendingCalls<E> {
         state.next += 1;
         let may_block = E::may_block(&call);
         state.may_block += usize::from(may_block);
-        state.has_urgent |= timing == SendTiming::Soon;
+        state.has_urgent |= timing == SendTiming::Urgent;
         let (checks, is_first) = (state.checks, state.unanswered.is_empty());
         let unanswered = UnansweredCall {
             checks,

@@ -34,21 +34,21 @@ pub(super) fn to_unary<M>(message: M, peer: Option<Peer>, trace: Option<TraceCon
     request
 }
 
-/// Runs `carry_out` for each call of a stream, concurrently, and sends each answer as soon as it is ready.
+/// Runs `handler` for each call of a stream, concurrently, and sends each answer as soon as it is ready.
 ///
 /// When `stopping` resolves, no more calls are accepted, and the stream ends after the last pending answer: a graceful shutdown
 /// does not wait for clients to disconnect.
 pub fn answer<E: Exchange, S, F>(
     calls: S,
     stopping: impl Future<Output = ()> + Send + 'static,
-    carry_out: impl Fn(E::Call) -> F + Send + 'static,
+    handler: impl Fn(E::Call) -> F + Send + 'static,
 ) -> Answers<E>
 where
     S: Stream<Item = Result<E::Calls, Status>> + Send + Unpin + 'static,
     F: Future<Output = Result<E::Answer, Status>> + Send + 'static,
 {
     let begin = move |call: Result<E::Call, MalformedMessage>, responder: Responder<E>| match call {
-        Ok(call) => Some(carry_out(call).map(move |answer| responder.send(answer)).boxed()),
+        Ok(call) => Some(handler(call).map(move |answer| responder.send(answer)).boxed()),
         Err(malformed) => {
             responder.send(Err(malformed.into()));
             None

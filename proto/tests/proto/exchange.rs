@@ -588,7 +588,7 @@ async fn a_listener_gets_each_answer_with_the_number_of_its_call() {
     let client = server.new_client().with_timeout(Duration::from_millis(50));
     for (call, index) in [(11, 5), (12, 0), (13, 7)] {
         client
-            .call_for(Arc::clone(&answers) as _, index, commit(call), SendTiming::Soon)
+            .call_for(Arc::clone(&answers) as _, index, commit(call), SendTiming::Urgent)
             .unwrap();
     }
     let mut received = answers.wait_for(3).await;
@@ -597,7 +597,7 @@ async fn a_listener_gets_each_answer_with_the_number_of_its_call() {
     assert_eq!(received, [(5, Ok(11)), (0, Ok(12))]);
     assert_eq!(overdue, Some((7, Err("no answer within 50ms".to_owned()))));
     let large = prepare(vec![0; MAX_MESSAGE_BYTES]);
-    let refused = client.call_for(Arc::clone(&answers) as _, 1, large.clone(), SendTiming::Soon);
+    let refused = client.call_for(Arc::clone(&answers) as _, 1, large.clone(), SendTiming::Urgent);
     assert_eq!(
         refused.err(),
         Some(large),
@@ -624,7 +624,7 @@ async fn a_broken_stream_fails_every_call_of_a_listener_that_is_not_forgotten() 
     });
     let begin = |call| {
         client
-            .call_for(Arc::clone(&answers) as _, call, commit(1), SendTiming::Soon)
+            .call_for(Arc::clone(&answers) as _, call, commit(1), SendTiming::Urgent)
             .ok()
             .unwrap()
     };
@@ -657,7 +657,7 @@ async fn a_lingering_call_is_sent_with_the_next_urgent_one_or_after_the_linger_t
     assert_eq!(sent(), [20], "the linger time is over");
     linger(21);
     yield_now().await;
-    let blocking = begin(prepare(Vec::new()), SendTiming::Soon);
+    let blocking = begin(prepare(Vec::new()), SendTiming::Urgent);
     for number in 22..=41 {
         yield_now().await;
         linger(number);
@@ -680,13 +680,13 @@ async fn a_lingering_call_is_sent_with_the_next_urgent_one_or_after_the_linger_t
         assert_eq!(sent(), before, "no pending call may block");
     };
     lingers_again(42).await;
-    begin(prepare(Vec::new()), SendTiming::Soon);
+    begin(prepare(Vec::new()), SendTiming::Urgent);
     // Waits until all calls have timed out.
     sleep(Duration::from_secs(2)).await;
     lingers_again(45).await;
     // The urgent call is batched with the lingering one, and the next call lingers again.
     let before = sent().len();
-    begin(commit(46), SendTiming::Soon);
+    begin(commit(46), SendTiming::Urgent);
     for _ in 0..20 {
         yield_now().await;
     }

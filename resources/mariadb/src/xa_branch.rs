@@ -13,7 +13,7 @@ use unanimo_core::{BUSY, Vote};
 use unanimo_participant::{Durable, Preparation, ResourceError, TransactionId};
 
 use crate::branch::branches::Branch;
-use crate::branch::closing::{CLOSE_TIMEOUT, ClosingConnections, SECOND_STEP, list_open};
+use crate::branch::closing::{CLOSE_TIMEOUT, ClosingConnections, DETACH_DELAY, list_open};
 use crate::branch::database::Database;
 use crate::connections::deadline::{unavailable, with_timeout};
 use crate::connections::failure::{BoxError, Failure};
@@ -302,7 +302,7 @@ impl XaBranches {
             }
             sleep(Duration::from_millis(1)).await;
         }
-        sleep(SECOND_STEP).await;
+        sleep(DETACH_DELAY).await;
         self.closing.remove(&closing);
         Ok(())
     }

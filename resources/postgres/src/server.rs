@@ -279,7 +279,7 @@ impl Server {
         };
         let queried = timeout(TIMEOUT, querying).await.map_err(no_answer)?;
         if !queried.as_ref().is_err_and(is_read_only) {
-            lease.give_back();
+            lease.release();
         }
         Ok(queried)
     }
@@ -293,14 +293,14 @@ impl Server {
         let executed = timeout(TIMEOUT, lease.connection.connection.rows(&checked)).await;
         match executed.map_err(no_answer)? {
             Ok(rows) if column(rows.first(), 0) == "off" => {
-                lease.give_back();
+                lease.release();
                 Ok(Ok(rows.into_iter().skip(1).collect()))
             }
             Ok(_) => Err(unavailable(READ_ONLY)),
             // After an error in statements that start with `begin`, a transaction may be open. Other statements leave none open.
             Err(error) if is_read_only(&error) || sql.starts_with("begin") => Ok(Err(error)),
             Err(error) => {
-                lease.give_back();
+                lease.release();
                 Ok(Err(error))
             }
         }

@@ -37,7 +37,7 @@ impl World {
         if driver.ready.replace(term) == Some(term) {
             return;
         }
-        driver.time.lead(term, monotonic);
+        driver.time.become_leader(term, monotonic);
         let node = Node::Coordinator(node_index as u8);
         self.watch.record_event(&Event::Ready { node, term });
         self.wait(node, 1, Timer::Tick { term });

@@ -105,7 +105,10 @@ impl World {
             }
             (Continuation::Run(run), result) => self.finish_run_proposal(node_index, run, result),
             (Continuation::Advance { proposed_at }, LogResult::Applied(_)) => {
-                self.coordinators[node_index].driver.lag.lead(proposed_at);
+                self.coordinators[node_index]
+                    .driver
+                    .lag
+                    .note_own_commit(proposed_at);
             }
             // The next tick proposes again.
             (Continuation::Advance { .. }, _) => {}

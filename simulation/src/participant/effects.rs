@@ -22,7 +22,7 @@ impl World {
                 | BranchEffect::Commit { .. }
                 | BranchEffect::Abort { .. } => self.start_resource_call(node_index, id, effect),
                 BranchEffect::Record(record) => self.record(node_index, id, record),
-                BranchEffect::Note(record) => _ = self.write(node_index, record, false),
+                BranchEffect::RecordUnforced(record) => _ = self.write(node_index, record, false),
                 BranchEffect::Inquire => self.queue_inquiry(node_index, id),
                 BranchEffect::Refuse(ref violation) => {
                     self.watch.alarm(node, id, violation);

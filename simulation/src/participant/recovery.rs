@@ -86,7 +86,7 @@ impl World {
         let mut recovery = Recovery::default();
         for (position, record) in journal.records() {
             node.durable.apply(position, record);
-            if let Err(contradiction) = recovery.take(position, record.clone()) {
+            if let Err(contradiction) = recovery.apply(position, record.clone()) {
                 return self.watch.alarm(me, contradiction.transaction, &contradiction);
             }
         }

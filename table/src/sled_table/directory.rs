@@ -181,7 +181,7 @@ impl Directory {
     /// Reads every file to its end: sled treats a read error as the end of its log, and overwrites what follows.
     ///
     /// The data stays in the page cache if it fits, so sled rarely has to read it from the disk again.
-    pub(crate) fn read_through(&self) -> Result<(), TableError> {
+    pub(crate) fn check_readable(&self) -> Result<(), TableError> {
         let mut block = vec![0; READ_BYTES];
         for path in self.tree()?.files {
             let failed = |error: io::Error| {

@@ -92,7 +92,7 @@ impl SledTable {
             Contents::Table(marker) => {
                 directory.await_release()?;
                 directory.remove_half_written_snapshots()?;
-                directory.read_through()?;
+                directory.check_readable()?;
                 match Store::open(&directory, &options) {
                     Ok(store) => {
                         let set_aside = marker.replaces.map(|name| directory.beside(&name));

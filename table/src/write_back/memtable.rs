@@ -49,7 +49,7 @@ impl Memtable {
 
     /// The last change of a key: a value, or `Some(None)` if it was removed. `None` if it has not changed.
     pub(crate) fn find(&self, key: &[u8]) -> Option<Option<&[u8]>> {
-        self.filter.may_have(key).then(|| find(&self.changes, key))?
+        self.filter.may_contain(key).then(|| find(&self.changes, key))?
     }
 
     /// The changes in the order of their keys.
@@ -101,7 +101,7 @@ impl KeyFilter {
         self.0[word] |= bit;
     }
 
-    fn may_have(&self, key: &[u8]) -> bool {
+    fn may_contain(&self, key: &[u8]) -> bool {
         let (word, bit) = Self::slot(key);
         self.0[word] & bit != 0
     }
@@ -145,8 +145,8 @@ mod tests {
         for key in [&random as &dyn Fn(u32) -> [u8; 4], &counted] {
             let mut filter = KeyFilter::default();
             (0..2000).for_each(|n| filter.add(&key(n)));
-            assert!((0..2000).all(|n| filter.may_have(&key(n))));
-            let searched = (2000..12_000).filter(|n| filter.may_have(&key(*n))).count();
+            assert!((0..2000).all(|n| filter.may_contain(&key(n))));
+            let searched = (2000..12_000).filter(|n| filter.may_contain(&key(*n))).count();
             assert!(searched < 1000, "{searched} of 10000");
         }
     }

@@ -54,7 +54,10 @@ pub(super) async fn restore(file: &Path, config: &Path) -> Result<String, Backup
 /// Creates a cluster from the data of a node whose cluster has lost its majority. Returns a report.
 pub(super) async fn recover(from: &Path, config: &Path, accepts_loss: bool) -> Result<String, BackupError> {
     // The environment variables are for the new node, which will start here.
-    let (survivor, config) = (Draft::load_beside_another(from)?.finish(from)?, load_new(config)?);
+    let (survivor, config) = (
+        Draft::load_preferring_file(from)?.finish(from)?,
+        load_new(config)?,
+    );
     if survivor.data == config.data {
         let folder = config.data;
         return Err(BackupError::SameFolder { folder });

@@ -52,7 +52,7 @@ impl FanOut {
         Self {
             participants: Arc::clone(participants),
             messages,
-            delivery_timing: SendTiming::Soon,
+            delivery_timing: SendTiming::Urgent,
             replies: ReplySet::new(participants, members),
             pending: Vec::with_capacity(members),
             retries: None,
@@ -70,7 +70,7 @@ impl FanOut {
     /// Calls one member until it replies. A delivery to an unreachable participant may be left to the sweep.
     pub(crate) fn call(&mut self, participant: ParticipantId, call: MemberCall) {
         let (permit, timing) = match call {
-            MemberCall::Prepare { .. } => (None, SendTiming::Soon),
+            MemberCall::Prepare { .. } => (None, SendTiming::Urgent),
             MemberCall::Deliver { .. } => match self.participants.windows.of(&participant).try_acquire() {
                 Some(permit) => (Some(permit), self.delivery_timing),
                 None => return self.retry(participant, call, None),
@@ -89,7 +89,7 @@ impl FanOut {
         match connection.send(listener, number, message, timing) {
             Some(pending) => self.pending.push(pending),
             None => {
-                if let Some((participant, call)) = self.replies.take_back() {
+                if let Some((participant, call)) = self.replies.pop_unsent() {
                     self.retry(participant, call, None);
                 }
             }
@@ -195,7 +195,7 @@ fn delivery_timing(first: &[TransactionEffect]) -> SendTiming {
     if first.iter().any(has_operation) {
         SendTiming::Linger
     } else {
-        SendTiming::Soon
+        SendTiming::Urgent
     }
 }
 
@@ -219,7 +219,7 @@ mod tests {
             delivery_timing(&[prepare(Some(Operation::new("x")))]),
             SendTiming::Linger
         );
-        assert_eq!(delivery_timing(&[prepare(None)]), SendTiming::Soon);
-        assert_eq!(delivery_timing(&[deliver]), SendTiming::Soon);
+        assert_eq!(delivery_timing(&[prepare(None)]), SendTiming::Urgent);
+        assert_eq!(delivery_timing(&[deliver]), SendTiming::Urgent);
     }
 }

@@ -141,7 +141,7 @@ impl ReplySet {
     }
 
     /// Removes the last call, which could not be sent.
-    pub(super) fn take_back(&self) -> Option<(ParticipantId, MemberCall)> {
+    pub(super) fn pop_unsent(&self) -> Option<(ParticipantId, MemberCall)> {
         let sent = self.lock().sent.pop()??;
         Some((sent.participant, sent.call))
     }

@@ -10,7 +10,7 @@ use crate::driver::{Driver, DriverError};
 
 impl Driver {
     /// Notes that a participant has inquired about a transaction that is undecided.
-    pub(crate) fn note_doubt(&self, inquirer: &ParticipantId, inquiry: &Inquiry) {
+    pub(crate) fn note_in_doubt(&self, inquirer: &ParticipantId, inquiry: &Inquiry) {
         self.requests.doubts.add(inquirer, inquiry, Instant::now());
     }
 
@@ -27,7 +27,7 @@ impl Driver {
     ) -> Result<Vec<Result<InquiryAnswer, DriverError>>, DriverError> {
         let term = self.shared.leader_term()?;
         for inquiry in &inquiries {
-            self.shared.note_doubt_about_lost(inquirer, inquiry)?;
+            self.shared.note_lost_in_doubt(inquirer, inquiry)?;
         }
         let needs_barrier = |inquiry| {
             matches!(

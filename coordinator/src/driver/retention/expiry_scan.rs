@@ -21,7 +21,7 @@ pub(super) struct ExpiryScan<Cursor> {
     after: Option<Cursor>,
     kept: usize,
     /// Ticks until the next full scan.
-    until_full: usize,
+    ticks_to_full_scan: usize,
 }
 
 impl<Cursor> Default for ExpiryScan<Cursor> {
@@ -29,7 +29,7 @@ impl<Cursor> Default for ExpiryScan<Cursor> {
         Self {
             after: None,
             kept: 0,
-            until_full: 0,
+            ticks_to_full_scan: 0,
         }
     }
 }
@@ -41,7 +41,7 @@ impl<Cursor: Clone> ExpiryScan<Cursor> {
         page: impl Fn(Option<Cursor>) -> Result<Option<ClosedPage<Cursor, Item>>, DriverError>,
         drop_expired: impl Fn(Vec<Item>) -> F,
     ) -> Result<(), DriverError> {
-        let is_full = self.until_full == 0;
+        let is_full = self.ticks_to_full_scan == 0;
         if is_full {
             *self = Self::default();
         }
@@ -55,10 +55,10 @@ impl<Cursor: Clone> ExpiryScan<Cursor> {
             // A page without expired entries has no other await point, and the task must be cancellable when the leadership ends.
             yield_now().await;
         }
-        self.until_full = if is_full {
+        self.ticks_to_full_scan = if is_full {
             (self.kept / PER_TICK).min(MAX_TICKS)
         } else {
-            self.until_full - 1
+            self.ticks_to_full_scan - 1
         };
         Ok(())
     }

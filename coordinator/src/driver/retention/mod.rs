@@ -34,7 +34,7 @@ pub(super) async fn run(weak: &Weak<DriverState>, term: u64) {
     let (mut records, mut keys) = (ExpiryScan::default(), ExpiryScan::default());
     let began = Instant::now();
     if let Some(shared) = weak.upgrade() {
-        shared.time.lead(term);
+        shared.time.become_leader(term);
     }
     loop {
         let Some(shared) = weak.upgrade() else { return };

@@ -44,8 +44,8 @@ impl ClusterTime {
         Duration::from_millis(self.retention.future_tolerance_ms)
     }
 
-    pub(in crate::driver) fn lead(&self, term: u64) {
-        self.clock().lead(term, self.started.elapsed());
+    pub(in crate::driver) fn become_leader(&self, term: u64) {
+        self.clock().become_leader(term, self.started.elapsed());
     }
 
     /// Updates the time from a majority's clocks. Computes no new horizon.

@@ -13,9 +13,9 @@ use unanimo_proto::Inquiry;
 
 /// How long a participant may be silent before its branch no longer counts as in doubt. Refused inquiries are retried every 30 seconds,
 /// others much sooner.
-pub(in crate::driver) const DOUBT_TTL: Duration = Duration::from_secs(90);
+pub(in crate::driver) const IN_DOUBT_TTL: Duration = Duration::from_secs(90);
 /// Maximum number of transactions (R14). Beyond the limit, the oldest transactions (smallest ids) are kept.
-const MAX_DOUBTS: usize = 4096;
+const MAX_IN_DOUBT: usize = 4096;
 /// Minimum time between two scans for expired entries while the map is full.
 pub(in crate::driver) const PRUNE_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -40,7 +40,7 @@ pub(in crate::driver) struct InDoubtTransaction {
 impl InDoubtTransaction {
     fn is_current(&self, now: Instant) -> bool {
         let mut inquired = self.inquired.values();
-        inquired.any(|at| now.saturating_duration_since(*at) < DOUBT_TTL)
+        inquired.any(|at| now.saturating_duration_since(*at) < IN_DOUBT_TTL)
     }
 }
 
@@ -52,13 +52,13 @@ impl InDoubtMap {
 
     /// Makes room for a transaction. False if the map is full of older ones.
     fn make_room(&mut self, transaction: TransactionId, now: Instant) -> bool {
-        if self.doubts.contains_key(&transaction) || self.doubts.len() < MAX_DOUBTS {
+        if self.doubts.contains_key(&transaction) || self.doubts.len() < MAX_IN_DOUBT {
             return true;
         }
         if self.pruned_at.is_none_or(|at| now - at >= PRUNE_INTERVAL) {
             self.prune(now);
         }
-        if self.doubts.len() < MAX_DOUBTS {
+        if self.doubts.len() < MAX_IN_DOUBT {
             return true;
         }
         let last = self.doubts.last_entry();
@@ -135,25 +135,25 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn the_oldest_transactions_are_kept_until_their_ttl_expires() {
         let doubts = InDoubtTransactions::default();
-        for number in (1..=MAX_DOUBTS as u64 + 7).rev() {
+        for number in (1..=MAX_IN_DOUBT as u64 + 7).rev() {
             doubts.add(&participant(), &inquiry(number), Instant::now());
         }
         let first = inquiry(1).transaction;
         let page = doubts.after(None, usize::MAX);
-        assert_eq!((page.len(), page[0].0), (MAX_DOUBTS, first));
+        assert_eq!((page.len(), page[0].0), (MAX_IN_DOUBT, first));
         assert_eq!(doubts.after(Some(first), 1)[0].0, inquiry(2).transaction);
-        tokio::time::advance(DOUBT_TTL / 2).await;
+        tokio::time::advance(IN_DOUBT_TTL / 2).await;
         doubts.add(&participant(), &inquiry(5), Instant::now());
-        tokio::time::advance(DOUBT_TTL / 2).await;
+        tokio::time::advance(IN_DOUBT_TTL / 2).await;
         assert!(doubts.get(first).is_none());
         let left = doubts.after(None, usize::MAX);
         assert_eq!(left.len(), 1);
-        assert_eq!(left[0].1.since.elapsed(), DOUBT_TTL);
+        assert_eq!(left[0].1.since.elapsed(), IN_DOUBT_TTL);
         // Expired entries make room for new ones.
-        for number in 1..=MAX_DOUBTS as u64 {
+        for number in 1..=MAX_IN_DOUBT as u64 {
             doubts.add(&participant(), &inquiry(number), Instant::now());
         }
-        tokio::time::advance(DOUBT_TTL).await;
+        tokio::time::advance(IN_DOUBT_TTL).await;
         let next = inquiry(u64::from(u32::MAX));
         doubts.add(&participant(), &next, Instant::now());
         assert!(doubts.get(next.transaction).is_some());

@@ -13,7 +13,7 @@ use unanimo_core::{Members, ParticipantId, PromiseReports, RequestHash, Transact
 use unanimo_proto::Inquiry;
 
 use super::DriverState;
-use super::in_doubt::{DOUBT_TTL, PRUNE_INTERVAL};
+use super::in_doubt::{IN_DOUBT_TTL, PRUNE_INTERVAL};
 use crate::driver::DriverError;
 
 /// Maximum number of requests (R14). Further requests are ignored until entries expire, which happens when members stop inquiring.
@@ -52,7 +52,7 @@ impl LostRequests {
             return true;
         }
         if self.pruned_at.is_none_or(|at| now - at >= PRUNE_INTERVAL) {
-            self.requests.retain(|_, lost| now - lost.inquired < DOUBT_TTL);
+            self.requests.retain(|_, lost| now - lost.inquired < IN_DOUBT_TTL);
             self.pruned_at = Some(now);
         }
         self.requests.len() < MAX_REQUESTS
@@ -121,7 +121,7 @@ impl LostTransactions {
 
 impl DriverState {
     /// Notes that a member is in doubt about a transaction that the lost cluster may have decided.
-    pub(in crate::driver) fn note_doubt_about_lost(
+    pub(in crate::driver) fn note_lost_in_doubt(
         &self,
         inquirer: &ParticipantId,
         inquiry: &Inquiry,
@@ -200,7 +200,7 @@ mod tests {
         }
         lost.add(&a, &last);
         assert!(!is_known());
-        tokio::time::advance(DOUBT_TTL).await;
+        tokio::time::advance(IN_DOUBT_TTL).await;
         lost.add(&a, &last);
         assert!(is_known());
     }

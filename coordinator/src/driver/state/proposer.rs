@@ -155,7 +155,7 @@ fn add(entry: &mut Vec<QueuedCommand>, next: QueuedCommand) {
     if matches!(next.command, Command::Acknowledge { .. })
         && let Some(existing) = entry
             .iter_mut()
-            .find_map(|existing| existing.command.absorb(&next.command).then_some(existing))
+            .find_map(|existing| existing.command.merge(&next.command).then_some(existing))
     {
         existing.waiting.extend(next.waiting);
         return;

@@ -162,7 +162,7 @@ impl TransactionTask {
         let mut voting_ends = pin!(sleep_until(self.deadline.min(active.started + VOTE_OVERDUE)));
         let mut requested = pin!(active.inbox.received());
         loop {
-            self.carry_out_effects().await;
+            self.execute_effects().await;
             if self.is_over() {
                 return;
             }
@@ -322,10 +322,10 @@ impl TransactionTask {
         }
     }
 
-    async fn carry_out_effects(&mut self) {
+    async fn execute_effects(&mut self) {
         while let Some(effect) = self.effects.pop_front() {
             let is_answer = matches!(effect, TransactionEffect::Answer(_));
-            self.carry_out(effect);
+            self.execute(effect);
             if is_answer && !self.effects.is_empty() {
                 // No caller waits for the deliveries, so the initiator's next transaction and other ready tasks go first. The runtime
                 // polls its connections before it resumes this task.
@@ -334,7 +334,7 @@ impl TransactionTask {
         }
     }
 
-    fn carry_out(&mut self, effect: TransactionEffect) {
+    fn execute(&mut self, effect: TransactionEffect) {
         let tx = self.transaction.id();
         match effect {
             TransactionEffect::Prepare {

@@ -49,7 +49,7 @@ impl Replica {
 
     /// Adds an empty node as a learner, and makes it a voter once it has caught up. After an error it may remain a learner; another
     /// call resumes. An existing member's address is updated; for a voter at this address the call is a no-op. The caller has to check that
-    /// the node answers, and pass the highest level that it supports as `speaks`.
+    /// the node answers, and pass the highest level that it supports as `highest`.
     ///
     /// # Errors
     ///
@@ -58,10 +58,10 @@ impl Replica {
         &self,
         node: NodeId,
         address: impl Into<String>,
-        speaks: Level,
+        highest: Level,
     ) -> Result<(), MembershipError> {
         let address = address.into();
-        self.change(move |replica| async move { replica.try_add(node, address, speaks).await })
+        self.change(move |replica| async move { replica.try_add(node, address, highest).await })
             .await
     }
 
@@ -74,7 +74,7 @@ impl Replica {
         &self,
         node: NodeId,
         address: String,
-        speaks: Level,
+        highest: Level,
     ) -> Result<(), MembershipError> {
         self.change(move |replica| async move {
             // Read after earlier changes, which may have removed the node.
@@ -82,7 +82,7 @@ impl Replica {
             if matches!(state, MemberState::Unknown | MemberState::RemovedLearner) {
                 return Err(MembershipError::NoMember { node });
             }
-            replica.try_add(node, address, speaks).await
+            replica.try_add(node, address, highest).await
         })
         .await
     }
@@ -110,7 +110,7 @@ impl Replica {
 
     /// Finishes a change that was interrupted between its steps.
     pub(crate) async fn finish_change(&self) -> Result<(), MembershipError> {
-        if !is_between_steps(&self.require_leader()?) {
+        if !is_joint_consensus(&self.require_leader()?) {
             return Ok(());
         }
         self.change(|replica| async move { replica.finish_interrupted_change().await })
@@ -155,11 +155,11 @@ impl Replica {
         }
     }
 
-    async fn try_add(&self, node: NodeId, address: String, speaks: Level) -> Result<(), MembershipError> {
+    async fn try_add(&self, node: NodeId, address: String, highest: Level) -> Result<(), MembershipError> {
         self.finish_interrupted_change().await?;
         // After the barrier the settings include what an earlier leader committed.
         self.read_barrier().await?;
-        check_level(node, &address, speaks, self.settings())?;
+        check_level(node, &address, highest, self.settings())?;
         let nodes = BTreeMap::from([(node.0, BasicNode::new(&address))]);
         match self.member_state(node, &address).await? {
             MemberState::Voter => return Ok(()),
@@ -232,7 +232,7 @@ impl Replica {
     }
 
     async fn finish_interrupted_change(&self) -> Result<(), MembershipError> {
-        if !is_between_steps(&self.require_leader()?) {
+        if !is_joint_consensus(&self.require_leader()?) {
             return Ok(());
         }
         tracing::info!("finishing an interrupted membership change");
@@ -323,20 +323,20 @@ impl Replica {
 fn check_level(
     node: NodeId,
     address: &str,
-    speaks: Level,
+    highest: Level,
     settings: Option<Settings>,
 ) -> Result<(), MembershipError> {
     match settings {
-        Some(Settings { level, .. }) if speaks < level => Err(MembershipError::TooOld {
+        Some(Settings { level, .. }) if highest < level => Err(MembershipError::TooOld {
             node,
             address: address.to_owned(),
-            speaks,
+            highest,
             level,
         }),
         _ => Ok(()),
     }
 }
 
-fn is_between_steps(metrics: &Metrics) -> bool {
+fn is_joint_consensus(metrics: &Metrics) -> bool {
     metrics.membership_config.get_joint_config().len() > 1
 }

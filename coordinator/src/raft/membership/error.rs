@@ -65,14 +65,14 @@ pub(crate) enum MembershipError {
     TransferTimedOut { node: NodeId, timeout: Duration },
     /// The node's version does not support the cluster's level. Nothing was changed.
     #[error(
-        "node {node} at {address} speaks level {speaks}, but the cluster is at level {level}: upgrade it to the other nodes' version, and \
+        "node {node} at {address} speaks level {highest}, but the cluster is at level {level}: upgrade it to the other nodes' version, and \
          add it again; nothing was changed"
     )]
     TooOld {
         node: NodeId,
         address: String,
         /// The highest level that the node supports.
-        speaks: Level,
+        highest: Level,
         level: Level,
     },
     /// The new node is still a learner. Adding it again resumes.

@@ -13,7 +13,7 @@ use tonic::metadata::MetadataMap;
 use unanimo_core::ClusterId;
 use unanimo_core::mutants::{self, Mutant};
 use unanimo_journal::DiskExecutor;
-use unanimo_proto::identity::name_cluster;
+use unanimo_proto::identity::add_cluster_identity;
 use unanimo_proto::transport::Connector;
 
 use super::addresses::Addresses;
@@ -74,7 +74,7 @@ impl Network {
 
     pub(super) fn add_identity(&self, metadata: &mut MetadataMap) {
         if let Some(settings) = self.machine.as_ref().and_then(StateMachine::settings) {
-            name_cluster(metadata, settings.identity);
+            add_cluster_identity(metadata, settings.identity);
         }
     }
 

@@ -62,7 +62,7 @@ const ADDRESS_BYTES: usize = 260;
 /// Maximum size of a registration.
 pub(in crate::raft) const REGISTRATION_BYTES: usize = SMALL_BYTES + Addresses::LIMIT * ADDRESS_BYTES;
 /// Separates an idempotency key from the client's name. Keys are printable, so they never contain this byte.
-const BEFORE_CLIENT: u8 = 0;
+const CLIENT_SEPARATOR: u8 = 0;
 /// Maximum size of a change with a short key, such as a transaction id, and a small or empty value.
 pub(in crate::raft) const KEY_BYTES: usize = 64;
 
@@ -105,7 +105,7 @@ pub(super) fn registration_key(participant: &ParticipantId) -> Vec<u8> {
 pub(super) fn binding_key(slot: &KeySlot) -> Vec<u8> {
     let mut binding = key(b'k', slot.key.as_str().as_bytes());
     if let Some(client) = &slot.client {
-        binding.push(BEFORE_CLIENT);
+        binding.push(CLIENT_SEPARATOR);
         binding.extend_from_slice(client.as_str().as_bytes());
     }
     binding
@@ -120,7 +120,7 @@ pub(super) fn bound_key(transaction: TransactionId, slot: &[u8]) -> Vec<u8> {
 /// Parses the slot at the end of a `k` or `t` key.
 pub(super) fn slot_of(slot: &[u8]) -> Result<KeySlot, UnreadableRecord> {
     let text = String::from_utf8_lossy(slot);
-    let (key, client) = match text.split_once(char::from(BEFORE_CLIENT)) {
+    let (key, client) = match text.split_once(char::from(CLIENT_SEPARATOR)) {
         Some((key, client)) => (key, Some(ClientId::new(client))),
         None => (&*text, None),
     };

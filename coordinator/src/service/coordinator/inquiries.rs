@@ -51,7 +51,7 @@ impl CoordinatorService {
             }
             for (index, inquiry) in indexes.into_iter().zip(&open) {
                 if answers[index].1 == InquiryAnswer::Undecided {
-                    self.driver.note_doubt(&inquirer, inquiry);
+                    self.driver.note_in_doubt(&inquirer, inquiry);
                 }
             }
         }

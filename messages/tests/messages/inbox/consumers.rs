@@ -76,7 +76,7 @@ fn start(world: &World, broker: &Broker) -> JoinHandle<()> {
             panic!("injected panic");
         }
         session.commit().await?;
-        lease.give_back();
+        lease.release();
         match rand::random_ratio(1, 20) {
             true => Err("the answer to the commit is lost".into()),
             false => Ok(()),
@@ -140,7 +140,7 @@ async fn without_an_inbox_effects_are_duplicated() {
     let handler = async move |message: Message| -> Result<(), BoxError> {
         let mut lease = sessions.take().await?;
         take_effect(&mut lease.connection, &message).await?;
-        lease.give_back();
+        lease.release();
         Ok(())
     };
     let consumer = Consumer::new(Inbox::new("billing"), broker.subscribe(), world.database.clone());

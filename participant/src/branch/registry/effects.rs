@@ -44,7 +44,7 @@ impl EffectRunner {
     }
 
     /// Executes the effects of one input in order. After an error the remaining effects must not happen (R10).
-    pub(super) fn carry_out(
+    pub(super) fn execute(
         &self,
         entry: &mut Entry,
         effects: BranchEffects,
@@ -54,7 +54,7 @@ impl EffectRunner {
         for effect in effects {
             let written = match &effect {
                 BranchEffect::Record(record) => self.record(entry, record),
-                BranchEffect::Note(record) => self.store.record_tombstone(record),
+                BranchEffect::RecordUnforced(record) => self.store.record_tombstone(record),
                 _ => Ok(()),
             };
             if let Err(reason) = written {
@@ -129,7 +129,7 @@ impl EffectRunner {
                         Some(BranchInput::Applied)
                     }));
                 }
-                BranchEffect::Record(_) | BranchEffect::Note(_) => {}
+                BranchEffect::Record(_) | BranchEffect::RecordUnforced(_) => {}
                 BranchEffect::Vote(vote) => requester = self.answer_votes(entry, vote, requester),
                 BranchEffect::Answer(vote) => {
                     self.counters.duplicates.increment();

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use unanimo_core::access::Server;
 
 /// How long a server is remembered as one that speaks TLS. Entries expire because another server may take over the address.
-const REMEMBERED_FOR: Duration = Duration::from_secs(600);
+const ENTRY_TTL: Duration = Duration::from_secs(600);
 /// Limit of the remembered servers. Beyond the limit no server is called in plain text.
 const MAX_SERVERS: usize = 65_536;
 
@@ -33,7 +33,7 @@ impl TlsServers {
 
     fn lock_and_purge(&self) -> MutexGuard<'_, HashMap<(String, Server), Instant>> {
         let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
-        seen.retain(|_, at| at.elapsed() < REMEMBERED_FOR);
+        seen.retain(|_, at| at.elapsed() < ENTRY_TTL);
         seen
     }
 }
@@ -53,11 +53,11 @@ mod tests {
         assert!(servers.contains("10.0.0.1:7201", &bank("north")));
         assert!(!servers.contains("10.0.0.1:7201", &bank("south")));
         assert!(!servers.contains("10.0.0.2:7201", &bank("north")));
-        advance(REMEMBERED_FOR / 2).await;
+        advance(ENTRY_TTL / 2).await;
         servers.note("10.0.0.1:7201", &bank("north"));
-        advance(REMEMBERED_FOR / 2).await;
+        advance(ENTRY_TTL / 2).await;
         assert!(servers.contains("10.0.0.1:7201", &bank("north")));
-        advance(REMEMBERED_FOR / 2).await;
+        advance(ENTRY_TTL / 2).await;
         assert!(!servers.contains("10.0.0.1:7201", &bank("north")));
     }
 }

@@ -3,7 +3,7 @@
 //! MariaDB detaches the branch from its connection in two steps. Between the two, an `XA COMMIT` or `XA ROLLBACK` from another connection
 //! returns OK, but only removes the branch from the server's list of XA ids, and the rows stay locked. Clients cannot observe the second
 //! step, but it directly follows the removal of the connection from the process list. So the participant waits until the connection has
-//! left the process list, sleeps for `SECOND_STEP`, and only then ends the branch from another connection. A stalled server may need
+//! left the process list, sleeps for `DETACH_DELAY`, and only then ends the branch from another connection. A stalled server may need
 //! longer, so the participant also checks that the rows are unlocked. If they are still locked, it puts the branch back on the list of XA
 //! ids, and retries the statement.
 
@@ -15,7 +15,7 @@ use crate::connections::session::Session;
 
 /// How long to wait for the second step. The step takes far less time, unless the server's thread does not get a CPU. Correctness does not
 /// depend on this wait, which only avoids retries.
-pub(crate) const SECOND_STEP: Duration = Duration::from_millis(30);
+pub(crate) const DETACH_DELAY: Duration = Duration::from_millis(30);
 
 /// Timeout for the server to detach a branch from its closed connection.
 pub(crate) const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);

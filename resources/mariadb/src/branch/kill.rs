@@ -7,7 +7,7 @@ use mysql_async::prelude::Queryable as _;
 use tokio::time::{Instant, sleep};
 use unanimo_participant::ResourceError;
 
-use super::closing::{CLOSE_TIMEOUT, SECOND_STEP, list_open};
+use super::closing::{CLOSE_TIMEOUT, DETACH_DELAY, list_open};
 use crate::connections::connection::Target;
 use crate::connections::deadline::{TIMEOUT, unavailable, with_timeout};
 use crate::connections::failure::code;
@@ -48,7 +48,7 @@ pub(super) async fn end_connections(
             let _ = connection.disconnect().await;
             // Waits for the second step of the detach (see the `closing` module), because the ended connections may have prepared XA
             // branches.
-            sleep(SECOND_STEP).await;
+            sleep(DETACH_DELAY).await;
             return Ok(());
         }
         for id in left {

@@ -19,7 +19,7 @@ pub struct CheckedConnection {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Replies {
-    InStep,
+    InSync,
     /// The service has had the connection. The driver's flag for a cancelled statement is no proof then: the next statement clears it.
     Unconfirmed,
     Lagging,
@@ -30,7 +30,7 @@ impl CheckedConnection {
     pub fn new(connection: Conn) -> Self {
         Self {
             connection,
-            replies: Replies::InStep,
+            replies: Replies::InSync,
         }
     }
 
@@ -78,7 +78,7 @@ impl CheckedConnection {
             return reply;
         }
         if reply.is_ok() && (was_open, self.status_has_transaction()) == (Some(true), Some(false)) {
-            self.replies = Replies::InStep;
+            self.replies = Replies::InSync;
         }
         self.check_replies().await?;
         reply
@@ -88,7 +88,7 @@ impl CheckedConnection {
     pub async fn check_replies(&mut self) -> Result<(), Error> {
         if self.replies == Replies::Unconfirmed && self.is_usable() {
             self.replies = match self.returns_echo().await {
-                true => Replies::InStep,
+                true => Replies::InSync,
                 false => Replies::Lagging,
             };
         }
@@ -114,7 +114,7 @@ impl CheckedConnection {
 
     /// The connection, if another SQL transaction may use it.
     pub(crate) fn into_reusable(self) -> Option<Conn> {
-        (self.replies == Replies::InStep && self.is_usable()).then_some(self.connection)
+        (self.replies == Replies::InSync && self.is_usable()).then_some(self.connection)
     }
 
     /// Closes the connection.

@@ -1,6 +1,6 @@
 //! A bounded connection pool.
 //!
-//! Only [`Lease::give_back`] returns a connection to the pool. A lease that is dropped closes its connection. Unlike the driver's own pool,
+//! Only [`Lease::release`] returns a connection to the pool. A lease that is dropped closes its connection. Unlike the driver's own pool,
 //! this pool never resets connections, because a reset after `XA PREPARE` loses the commit.
 
 use std::sync::Arc;
@@ -118,7 +118,7 @@ impl Pool {
 impl Lease {
     /// Returns the connection to the pool. The connection must have no open transaction, except one that was begun in advance. If an
     /// operation has kept a handle, the connection is not reused, and closes with the last handle.
-    pub(crate) fn give_back(self) {
+    pub(crate) fn release(self) {
         let connection = Arc::into_inner(self.connection).map(Mutex::into_inner);
         if let Some(connection) = connection.and_then(CheckedConnection::into_reusable) {
             self.idle.push(IdleConnection {

@@ -161,7 +161,7 @@ impl Session {
 
     /// Returns the connection to the pool. The SQL transaction must have ended.
     pub(crate) fn end(self) {
-        self.lease.give_back();
+        self.lease.release();
     }
 
     /// Closes the connection. A prepared branch stays at the server.

@@ -286,14 +286,14 @@ impl<D: Driver> Session<D> {
         if !self.is_stale {
             // Makes the next lease apply the settings again, because the operation may have changed them.
             self.lease.application = None;
-            self.lease.give_back();
+            self.lease.release();
         }
         Ok(())
     }
 
     /// Returns the connection to the pool. The SQL transaction must have ended.
     pub(crate) fn end(self) {
-        self.lease.give_back();
+        self.lease.release();
     }
 }
 

@@ -138,7 +138,7 @@ impl StartCheck {
             ServerError::Query(_) => ResourceError::unavailable(error),
             refused => ResourceError::failed(refused),
         })?;
-        lease.give_back();
+        lease.release();
         Ok(())
     }
 }

@@ -17,7 +17,7 @@ use super::sql::Sql;
 const MAX_DEPTH: usize = 8;
 
 /// How long a pipeline accepts statements. Keeps later statements away from a connection that hangs.
-const OPEN_FOR: Duration = Duration::from_millis(10);
+const MAX_AGE: Duration = Duration::from_millis(10);
 
 /// The pipelines of a pool that accept statements.
 #[derive(Default)]
@@ -70,7 +70,7 @@ impl Pipelines {
         let now = Instant::now();
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         all.retain(|open| {
-            open.pipeline.strong_count() > 0 && open.depth < MAX_DEPTH && now < open.since + OPEN_FOR
+            open.pipeline.strong_count() > 0 && open.depth < MAX_DEPTH && now < open.since + MAX_AGE
         });
         all
     }
@@ -99,7 +99,7 @@ impl Drop for Pipeline {
             *self.unanswered.get_mut(),
             *self.is_standby.get_mut(),
         ) {
-            lease.give_back();
+            lease.release();
         }
     }
 }
@@ -174,7 +174,7 @@ mod tests {
 
         let _old = pipelines.open(old);
         assert!(pipelines.join().is_some());
-        advance(OPEN_FOR).await;
+        advance(MAX_AGE).await;
         assert!(pipelines.join().is_none());
 
         pooled.is_pooled = true;

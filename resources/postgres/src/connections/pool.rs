@@ -1,6 +1,6 @@
 //! A bounded connection pool.
 //!
-//! Only [`Lease::give_back`] returns a connection to the pool. A lease that is dropped closes its connection, and the server rolls back.
+//! Only [`Lease::release`] returns a connection to the pool. A lease that is dropped closes its connection, and the server rolls back.
 //! Otherwise the next user could get a connection with an open SQL transaction.
 
 use std::sync::Arc;
@@ -204,7 +204,7 @@ impl<D: Driver> Pool<D> {
 
 impl<C> Lease<C> {
     /// Returns the connection to the pool. It must not have an open transaction.
-    pub(crate) fn give_back(self) {
+    pub(crate) fn release(self) {
         self.idle.push(IdleConnection {
             connection: self.connection,
             application: self.application,

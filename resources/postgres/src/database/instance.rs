@@ -168,10 +168,10 @@ impl<D: Driver> Database<D> {
         let both = join(OptionFuture::from(answer), operation(session.connection()));
         let (answer, voted) = timeout_at(deadline, both)
             .await
-            .map_err(|_| self.sessions.too_slow())?;
+            .map_err(|_| self.sessions.timeout_error())?;
         if let Some(answer) = answer {
             let begun = timeout_at(deadline, session.begun(answer)).await;
-            session = match begun.map_err(|_| self.sessions.too_slow())?? {
+            session = match begun.map_err(|_| self.sessions.timeout_error())?? {
                 Some(session) => session,
                 None => {
                     call.finish(None);

@@ -103,8 +103,11 @@ impl<D: Driver> PreparedJournal<D> {
             return Ok(Promise::No { reason });
         };
         let call = self.0.branches().call(transaction, session.application.clone());
-        let too_slow = |_| ResourceError::unavailable("timed out preparing the transaction");
-        let has_changes = match timeout(TIMEOUT, session.has_changes()).await.map_err(too_slow)? {
+        let timeout_error = |_| ResourceError::unavailable("timed out preparing the transaction");
+        let has_changes = match timeout(TIMEOUT, session.has_changes())
+            .await
+            .map_err(timeout_error)?
+        {
             Ok(has_changes) => has_changes,
             Err(refused) => return refuse_promise(refused, session, call).await,
         };
@@ -120,7 +123,7 @@ impl<D: Driver> PreparedJournal<D> {
             Err(reason) => return refuse_unrecorded(reason, session, call).await,
         };
         let preparing = session.prepare(&self.0.server().names, Incarnation::SHARED, Some(request));
-        let refused = match timeout(TIMEOUT, preparing).await.map_err(too_slow)? {
+        let refused = match timeout(TIMEOUT, preparing).await.map_err(timeout_error)? {
             Ok(PrepareResult::Yes) => {
                 call.finish(None);
                 session.end();

@@ -81,7 +81,7 @@ impl<D: Driver> Sessions<D> {
     }
 
     /// The error of an operation that has passed its deadline.
-    pub(crate) fn too_slow(&self) -> ResourceError {
+    pub(crate) fn timeout_error(&self) -> ResourceError {
         ResourceError::unavailable(format!(
             "the operation took longer than {:?}",
             self.operation_timeout
@@ -125,7 +125,7 @@ impl<D: Driver> Sessions<D> {
         let lock = Some(self.server.names.lock_key(transaction));
         let sending = Session::<D>::send_begin(lease, transaction, application, self.settings, lock);
         let sent = timeout_at(deadline, sending).await;
-        let (session, answer) = sent.map_err(|_| self.too_slow())??;
+        let (session, answer) = sent.map_err(|_| self.timeout_error())??;
         Ok(Some(BranchSession {
             session,
             call,
@@ -155,7 +155,7 @@ impl<D: Driver> Sessions<D> {
             let was_idle = lease.was_idle;
             if let Some(failover) = &self.failover {
                 let checked = timeout_at(deadline, failover.check_lease(&mut lease)).await;
-                if !checked.map_err(|_| self.too_slow())?? {
+                if !checked.map_err(|_| self.timeout_error())?? {
                     continue;
                 }
             }
@@ -169,7 +169,10 @@ impl<D: Driver> Sessions<D> {
                 self.shares_journal()
                     .then(|| self.server.names.lock_key(transaction)),
             );
-            match timeout_at(deadline, begun).await.map_err(|_| self.too_slow())? {
+            match timeout_at(deadline, begun)
+                .await
+                .map_err(|_| self.timeout_error())?
+            {
                 Ok(Some(session)) => return Ok(Some((session, call))),
                 Ok(None) => {
                     call.finish(None);

@@ -99,7 +99,7 @@ impl Replication {
                 self.send(|message| frontend::password_message(hash.as_bytes(), message))
                     .await?;
             }
-            SASL => self.prove_password(password, &data).await?,
+            SASL => self.authenticate_scram(password, &data).await?,
             _ => return Err("the server requests an unknown authentication method".into()),
         }
         match self.receive_auth_request().await? {
@@ -109,7 +109,7 @@ impl Replication {
     }
 
     /// Authenticates by SCRAM, in which the server also proves that it knows the password.
-    async fn prove_password(&mut self, password: &[u8], mechanisms: &[u8]) -> Result<(), BoxError> {
+    async fn authenticate_scram(&mut self, password: &[u8], mechanisms: &[u8]) -> Result<(), BoxError> {
         let mut mechanisms = mechanisms.split(|byte| *byte == 0);
         if !mechanisms.any(|name| name == sasl::SCRAM_SHA_256.as_bytes()) {
             return Err("the server does not offer SCRAM-SHA-256".into());

@@ -173,7 +173,7 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
             }
         };
         let voted = timeout_at(deadline, reserving).await;
-        let refused = match voted.map_err(|_| database.sessions().too_slow())? {
+        let refused = match voted.map_err(|_| database.sessions().timeout_error())? {
             Ok(Vote::Yes) => match self.add_reservation(&mut session, bytes).await {
                 // The SQL transaction stays open, because the record of the promise has to be written before the reservation is committed.
                 Ok(()) if database.shares_journal() => {

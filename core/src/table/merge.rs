@@ -11,7 +11,7 @@ impl Command {
     ///
     /// Only acknowledgements by the same members in the same generations can be merged. They are frequent: every committed transaction has
     /// one.
-    pub fn absorb(&mut self, next: &Self) -> bool {
+    pub fn merge(&mut self, next: &Self) -> bool {
         let (
             Self::Acknowledge {
                 transactions,
@@ -115,7 +115,7 @@ mod tests {
             one_by_one.apply(&first);
             one_by_one.apply(&second);
             let mut merged = first;
-            assert!(merged.absorb(&second));
+            assert!(merged.merge(&second));
             let mut batched = table_with_decisions();
             batched.apply(&merged);
             assert_eq!(batched, one_by_one);
@@ -138,7 +138,7 @@ mod tests {
             transactions: vec![transaction(2)],
         };
         for other in [of_one, of_another_generation, forget] {
-            assert!(!first.absorb(&other), "{other:?}");
+            assert!(!first.merge(&other), "{other:?}");
             assert_eq!(first, before);
         }
     }
@@ -147,7 +147,7 @@ mod tests {
     fn merged_commands_have_a_size_limit() {
         let reached = [witness(2, 9), witness(2, 5)];
         let mut first = acknowledge(0, reached);
-        let taken = (1..).take_while(|number| first.absorb(&acknowledge(*number, reached)));
+        let taken = (1..).take_while(|number| first.merge(&acknowledge(*number, reached)));
         assert_eq!(taken.count(), MAX_TRANSACTIONS - 1);
     }
 }
