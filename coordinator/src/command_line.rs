@@ -10,7 +10,7 @@ use unanimo_coordinator::{
 };
 use unanimo_core::TransactionId;
 
-const LONGEST_AGE: Duration = Duration::from_secs(30 * 24 * 3600);
+const MAX_AGE: Duration = Duration::from_secs(30 * 24 * 3600);
 
 /// Coordinator of distributed transactions, which commit at all services or at none.
 #[derive(Parser)]
@@ -80,7 +80,7 @@ pub(crate) enum Command {
         #[arg(long, value_name = "NAME", value_parser = clap::builder::NonEmptyStringValueParser::new())]
         participant: Option<String>,
         /// Only those that have waited this long.
-        #[arg(long, value_name = "TIME", value_parser = duration(Duration::ZERO..=LONGEST_AGE))]
+        #[arg(long, value_name = "TIME", value_parser = duration(Duration::ZERO..=MAX_AGE))]
         older_than: Option<Duration>,
         /// List all decided transactions that are not forgotten, including ended ones. With --participant, only those that have this
         /// participant as a member.
@@ -89,7 +89,7 @@ pub(crate) enum Command {
         /// Only those that were decided within this time, such as 36h.
         // clap waives `requires` if the required option conflicts with one that is present.
         #[arg(long, requires = "decided", conflicts_with_all = ["stuck", "older_than"])]
-        #[arg(value_name = "TIME", value_parser = duration(Duration::ZERO..=LONGEST_AGE))]
+        #[arg(value_name = "TIME", value_parser = duration(Duration::ZERO..=MAX_AGE))]
         since: Option<Duration>,
         /// Maximum number of transactions.
         #[arg(long, value_name = "N", default_value_t = 1000)]

@@ -48,7 +48,7 @@ pub use call_end::{CallEnd, EarlierCall, LastRefusal};
 pub use decision::{AbortReason, BUSY, Decision, IgnoreReason, Violation};
 pub use hold::{Hold, holds_of};
 pub use promise::{PromiseReports, PromiseState};
-pub use record::{Contradiction, Prepared, Reach, Record};
+pub use record::{Contradiction, Prepared, Record, RegistrationPosition};
 pub use text::address::{Address, AddressError};
 pub use text::error_chain::{error_chain, with_causes};
 pub use text::pem::normalize_pem;

@@ -13,7 +13,7 @@ mod watermark;
 pub use backoff::Backoff;
 pub use evidence::{commit_witness, shared_commit_witness, vote_witness};
 pub use idempotence::must_apply;
-pub use inquiries::{FIRST_INQUIRY_PAUSE, InquirySchedule, MAX_INQUIRIES, commit_target};
+pub use inquiries::{INITIAL_INQUIRY_BACKOFF, InquirySchedule, MAX_INQUIRIES, commit_target};
 pub use journal_state::{DurableWatermark, JournalState};
 pub use read_only::ReadOnlyBranches;
 pub use recovery::{RecoveredBranch, Recovery};

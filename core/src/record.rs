@@ -35,7 +35,7 @@ pub enum Record {
         generation: Generation,
     },
     /// The cluster has confirmed that no records of earlier generations are missing. Precedes every promise of this generation: see
-    /// [`Reach`].
+    /// [`RegistrationPosition`].
     Registered {
         /// The confirmed generation.
         generation: Generation,
@@ -98,11 +98,11 @@ pub struct Contradiction {
 /// Records of unconfirmed starts must not count: they could fill the positions of lost promises, and make a truncated journal look
 /// complete.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Reach {
+pub struct RegistrationPosition {
     unconfirmed_from: Option<Position>,
 }
 
-impl Reach {
+impl RegistrationPosition {
     /// Restores a value from its [`position`](Self::position).
     pub const fn from_position(position: Option<Position>) -> Self {
         Self {
@@ -111,7 +111,7 @@ impl Reach {
     }
 
     /// Applies the next record of the journal.
-    pub fn take(&mut self, position: Position, record: &Record) {
+    pub fn apply(&mut self, position: Position, record: &Record) {
         match record {
             Record::Started { .. } => {
                 self.unconfirmed_from

@@ -182,7 +182,7 @@ impl<D: Database> RequestHandler<D> {
         loop {
             let claim = self.store.claim(identity, connection_deadline).await;
             let claim = claim.map_err(log_and_refuse)?;
-            let pause = backoff.next_pause();
+            let pause = backoff.next_delay();
             if !matches!(claim, Claim::Held) || Instant::now() + pause > deadline {
                 return Ok(claim);
             }

@@ -42,7 +42,7 @@ struct Inner {
     /// None without TLS.
     credentials: Option<Credentials>,
     generation: Generation,
-    reach: Position,
+    registration_position: Position,
     store: Arc<Store>,
     calls: Arc<ResourceCalls>,
     supervisor: Arc<CallSupervisor>,

@@ -10,7 +10,7 @@ use unanimo_core::ParticipantId;
 use crate::metrics::Metrics;
 
 /// Longest time in doubt that the histogram distinguishes: a day.
-const LONGEST_MS: u64 = 24 * 60 * 60 * 1000;
+const HISTOGRAM_MAX_MS: u64 = 24 * 60 * 60 * 1000;
 
 /// Counters since the participant's start, and current gauges.
 #[derive(Clone, Debug)]
@@ -80,7 +80,7 @@ pub struct InDoubtTimes {
 
 impl InDoubtTimes {
     fn new() -> Self {
-        let milliseconds = match Histogram::new_with_bounds(1, LONGEST_MS, 2) {
+        let milliseconds = match Histogram::new_with_bounds(1, HISTOGRAM_MAX_MS, 2) {
             Ok(histogram) => histogram,
             Err(error) => unreachable!("the bounds are constants: {error}"),
         };

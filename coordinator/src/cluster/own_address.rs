@@ -74,7 +74,7 @@ impl OwnAddress {
         let mut backoff = Backoff::new(MIN_BACKOFF, MAX_BACKOFF);
         loop {
             let mismatch = self.nodes.replica.until_address_mismatch().await;
-            let delay = backoff.next_pause();
+            let delay = backoff.next_delay();
             match self.correct(&mismatch).await {
                 Ok(()) => tracing::info!(
                     listed = mismatch.listed,

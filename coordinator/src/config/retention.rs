@@ -48,9 +48,9 @@ impl RetentionConfig {
 /// Refuses a retention window that is out of range.
 pub(crate) fn check_window(seconds: u64) -> Result<(), String> {
     // Ten years.
-    const LONGEST: u64 = 10 * 366 * 86_400;
-    if (1..=LONGEST).contains(&seconds) {
+    const MAX_SECONDS: u64 = 10 * 366 * 86_400;
+    if (1..=MAX_SECONDS).contains(&seconds) {
         return Ok(());
     }
-    Err(format!("{seconds} is not allowed; use 1 to {LONGEST}"))
+    Err(format!("{seconds} is not allowed; use 1 to {MAX_SECONDS}"))
 }

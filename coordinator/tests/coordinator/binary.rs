@@ -235,13 +235,13 @@ fn four_commands_form_a_cluster_with_tls_that_operators_can_inspect_and_change()
 
 #[test]
 fn a_leader_whose_process_dies_is_replaced_without_waiting_for_a_timeout() {
-    const SHORTEST_MS: u64 = 10_000;
+    const ELECTION_MIN_MS: u64 = 10_000;
     // Some failovers may be slow: if a forced write takes longer than the delay that staggers the candidates, the Raft vote may split, and
     // the next election waits for the timeout.
     let immediate = (0..16).filter(|_| {
-        let took = failover_time((SHORTEST_MS, 2 * SHORTEST_MS));
+        let took = failover_time((ELECTION_MIN_MS, 2 * ELECTION_MIN_MS));
         eprintln!("failover took {took:?}");
-        took < Duration::from_millis(SHORTEST_MS)
+        took < Duration::from_millis(ELECTION_MIN_MS)
     });
     assert_eq!(
         immediate.take(4).count(),

@@ -29,7 +29,7 @@ impl Backoff {
     }
 
     /// The delay before the next retry.
-    pub fn next_pause(&mut self) -> Duration {
+    pub fn next_delay(&mut self) -> Duration {
         let pause = self.next;
         self.next = pause.saturating_mul(2).min(self.longest);
         pause

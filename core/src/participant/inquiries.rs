@@ -10,7 +10,7 @@ use crate::{Timestamp, TransactionId};
 pub const MAX_INQUIRIES: usize = 1024;
 
 /// First backoff after a round of inquiries without a decision. A healthy cluster decides with one quorum write.
-pub const FIRST_INQUIRY_PAUSE: Duration = Duration::from_millis(50);
+pub const INITIAL_INQUIRY_BACKOFF: Duration = Duration::from_millis(50);
 
 /// Minimum for the first backoff after a refused inquiry.
 const MIN_REFUSAL_BACKOFF: Duration = Duration::from_millis(100);

@@ -2,7 +2,7 @@
 
 use super::Watermark;
 use crate::table::ClusterIdentity;
-use crate::{Generation, Position, Reach, Record, TransactionId};
+use crate::{Generation, Position, Record, RegistrationPosition, TransactionId};
 
 /// The durable watermark: the record at `position` closes all transactions below `below`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,7 +29,7 @@ pub struct JournalState {
     /// Identity of the cluster that the participant belongs to, if known.
     pub identity: Option<ClusterIdentity>,
     /// Determines the position with which the next generation registers.
-    pub reach: Reach,
+    pub registration: RegistrationPosition,
     /// The durable watermark, if there is one.
     pub closed: Option<DurableWatermark>,
 }
@@ -37,7 +37,7 @@ pub struct JournalState {
 impl JournalState {
     /// Applies the next record.
     pub fn apply(&mut self, position: Position, record: &Record) {
-        self.reach.take(position, record);
+        self.registration.apply(position, record);
         match record {
             Record::Started { generation, .. } => self.generation = *generation,
             Record::Registered { identity, .. } => self.identity = *identity,
@@ -61,7 +61,7 @@ impl JournalState {
 
     /// The position with which the next generation registers (R11), if the journal ends at `end`.
     pub fn registered_position(&self, end: Position) -> Position {
-        self.reach.position().unwrap_or(end)
+        self.registration.position().unwrap_or(end)
     }
 
     /// The durable watermark, without the position of its Closed record.

@@ -75,7 +75,8 @@ pub struct Witness {
     /// The generation of the registration or vote.
     pub generation: Generation,
     /// In a vote, the position of the promise in the journal. In a registration, the end of the journal at the start: see
-    /// [`Reach`](crate::Reach). In an acknowledgement, the durable end of the journal. In the table, the highest of these.
+    /// [`RegistrationPosition`](crate::RegistrationPosition). In an acknowledgement, the durable end of the journal. In the table, the
+    /// highest of these.
     pub position: Position,
 }
 

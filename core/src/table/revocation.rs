@@ -11,7 +11,7 @@ pub const MAX_REVOKED: usize = 1000;
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 /// The longest validity of a certificate that `unanimo cert` makes.
-const LONGEST_VALIDITY: Duration = DAY.saturating_mul(3650);
+const MAX_VALIDITY: Duration = DAY.saturating_mul(3650);
 
 /// An entry of the revocation list.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -26,7 +26,7 @@ pub struct Revocation {
 /// node whose clock is behind cluster time would still accept the certificate.
 pub fn revoked_until(expires: Option<Timestamp>, now: Timestamp) -> Timestamp {
     // Without an upper limit, revocations with made-up expiry dates could fill the list for ever.
-    let latest = now.after(LONGEST_VALIDITY);
+    let latest = now.after(MAX_VALIDITY);
     expires.unwrap_or(latest).min(latest).after(DAY)
 }
 

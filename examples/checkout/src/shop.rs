@@ -192,7 +192,7 @@ async fn place(
 pub fn pause_after(attempt: TransactionId, begun: TransactionId, backoff: &mut Backoff) -> Duration {
     match attempt < begun {
         true => Duration::ZERO,
-        false => backoff.next_pause(),
+        false => backoff.next_delay(),
     }
 }
 

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::nameless::{UnnamedEffects, is_part};
 use super::transactions::{DecisionKind, LikelyOutcome, Transaction, Transactions};
+use super::unnamed::{UnnamedEffects, is_part};
 use super::{Case, Checker, Findings, needs};
 use crate::evidence::EffectEvidence;
 use crate::history::{Kind, Step, Tx};
@@ -51,15 +51,15 @@ impl Checker for ExactlyOnce {
                 ));
             }
         }
-        let nameless = UnnamedEffects::of(case, &transactions, &participants);
-        findings.count("transactions of keys without an answer", nameless.accounted);
-        for (tx, names) in &nameless.unexplained {
+        let unnamed = UnnamedEffects::of(case, &transactions, &participants);
+        findings.count("transactions of keys without an answer", unnamed.accounted);
+        for (tx, names) in &unnamed.unexplained {
             let what = format!(
                 "{tx}: {names:?} have applied an unrequested transaction, or one more than its key allows"
             );
             findings.violate("effect_without_request", what, None);
         }
-        if nameless.undetermined > 0 {
+        if unnamed.undetermined > 0 {
             findings.miss("the retention of keys");
         }
         let present: BTreeSet<&str> = participants.iter().map(|(name, _)| name.as_str()).collect();

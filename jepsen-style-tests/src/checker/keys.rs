@@ -3,8 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::nameless::{UnnamedEffects, apart_ms};
 use super::transactions::{Attempt, DecisionKind, LikelyOutcome, Transactions, same_request};
+use super::unnamed::{UnnamedEffects, apart_ms};
 use super::{Case, Checker, Findings, needs};
 use crate::history::{Answer, Call, Step, Tx};
 
@@ -39,7 +39,7 @@ impl Checker for Keys {
             .known
             .values()
             .flat_map(|transaction| &transaction.attempts);
-        for attempt in attempts.chain(&transactions.nameless) {
+        for attempt in attempts.chain(&transactions.unnamed) {
             if let Some(key) = key(attempt.call()) {
                 keys.entry(key).or_default().push(*attempt);
             }
@@ -63,14 +63,14 @@ impl Checker for Keys {
                 check_one_outcome(*tx, &transaction.attempts, &transaction.requests(), &mut findings);
             }
         }
-        let nameless = UnnamedEffects::of(case, &transactions, &participants);
-        for (tx, under) in &nameless.matching_keys {
+        let unnamed = UnnamedEffects::of(case, &transactions, &participants);
+        for (tx, under) in &unnamed.matching_keys {
             let what = format!(
                 "{tx} has effects; it was requested under {under:?}, which belong to other transactions"
             );
             findings.violate("effects_beside_the_key", what, None);
         }
-        if nameless.undetermined > 0 {
+        if unnamed.undetermined > 0 {
             findings.miss("the retention of keys");
         }
         needs::something(&mut findings, "repetitions");

@@ -39,7 +39,6 @@ mod keys;
 mod late_messages;
 mod ledger;
 mod lost_promises;
-mod nameless;
 mod needs;
 mod non_triviality;
 mod panics;
@@ -53,6 +52,7 @@ mod synthetic_run;
 #[cfg(test)]
 mod tests;
 mod transactions;
+mod unnamed;
 mod validity;
 
 pub(crate) use in_doubt::BOUND_MS as IN_DOUBT_BOUND_MS;

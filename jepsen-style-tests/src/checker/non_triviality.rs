@@ -49,12 +49,12 @@ impl Checker for NonTriviality {
             disturbed.is_quiet(attempt.invoked.time_ns, until)
         };
         let excluded = excluded_keys(&transactions, is_quiet);
-        let unnamed = Transaction::default();
+        let placeholder = Transaction::default();
         let named = transactions
             .known
             .values()
             .flat_map(|known| known.attempts.iter().map(move |a| (known, a)));
-        for (transaction, attempt) in named.chain(transactions.nameless.iter().map(|a| (&unnamed, a))) {
+        for (transaction, attempt) in named.chain(transactions.unnamed.iter().map(|a| (&placeholder, a))) {
             if !is_quiet(attempt) {
                 continue;
             }
@@ -93,7 +93,7 @@ fn excluded_keys<'a>(
     let mut excluded = BTreeSet::new();
     let mut requests: BTreeMap<&str, &[Step]> = BTreeMap::new();
     let named = transactions.known.values().flat_map(|known| &known.attempts);
-    for attempt in named.chain(&transactions.nameless) {
+    for attempt in named.chain(&transactions.unnamed) {
         let Some(key) = key(attempt) else { continue };
         let steps = attempt.call().steps();
         let first = requests.entry(key).or_insert(steps);

@@ -26,7 +26,7 @@ impl Checker for Register {
     fn check(&self, case: &Case<'_>) -> Findings {
         let mut findings = Findings::new(self);
         let transactions = Transactions::of(case);
-        let all_ids_known = transactions.nameless.is_empty();
+        let all_ids_known = transactions.unnamed.is_empty();
         for (tx, transaction) in &transactions.known {
             findings.count("registers", 1);
             judge(*tx, transaction, all_ids_known, case, &mut findings);

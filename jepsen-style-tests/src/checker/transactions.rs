@@ -12,7 +12,7 @@ pub(super) struct Transactions<'a> {
     /// By id.
     pub(super) known: BTreeMap<Tx, Transaction<'a>>,
     /// Requests whose transaction ids are not in the history.
-    pub(super) nameless: Vec<Attempt<'a>>,
+    pub(super) unnamed: Vec<Attempt<'a>>,
 }
 
 #[derive(Default)]
@@ -127,12 +127,12 @@ impl<'a> Transactions<'a> {
     pub(super) fn of(case: &Case<'a>) -> Self {
         let mut found = Self {
             known: BTreeMap::new(),
-            nameless: Vec::new(),
+            unnamed: Vec::new(),
         };
         for (invoked, completed) in case.history.operations() {
             let attempt = Attempt { invoked, completed };
             let Some(tx) = attempt.call().transaction() else {
-                found.nameless.push(attempt);
+                found.unnamed.push(attempt);
                 continue;
             };
             let transaction = found.known.entry(tx).or_default();

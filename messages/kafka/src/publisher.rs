@@ -22,7 +22,7 @@ const BATCH: usize = 16 * 1024;
 const MAX_BLOCK: Duration = Duration::from_secs(5);
 
 /// Maximum timeout, because a longer one would overflow the client's clock.
-const LONGEST_TIMEOUT: Duration = Duration::from_secs(24 * 60 * 60);
+const MAX_TIMEOUT: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// Maximum bytes that the client buffers: enough for 256 messages of an outbox. The buffer takes no additional memory, because the relay
 /// holds these messages, too.
@@ -70,7 +70,7 @@ impl Connection {
             // No linger: a relay sends the next message of a key after the confirmation of the previous one, so waiting for a batch would
             // only add latency.
             .linger(Duration::ZERO)
-            .delivery_timeout(options.confirm_timeout.clamp(REQUEST_TIMEOUT, LONGEST_TIMEOUT))
+            .delivery_timeout(options.confirm_timeout.clamp(REQUEST_TIMEOUT, MAX_TIMEOUT))
             .max_block(MAX_BLOCK)
             .buffer_memory(BUFFER)
             .metrics_push(false)

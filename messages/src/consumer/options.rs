@@ -40,9 +40,9 @@ impl Default for ConsumerOptions {
 impl ConsumerOptions {
     /// The backoff after this many failed attempts.
     pub(super) fn backoff_after(&self, attempts: u32) -> Duration {
-        const LONGEST: Duration = Duration::from_secs(600);
+        const MAX_BACKOFF: Duration = Duration::from_secs(600);
         let factor = 4_u32.saturating_pow(attempts.saturating_sub(1));
-        self.pause.saturating_mul(factor).min(LONGEST)
+        self.pause.saturating_mul(factor).min(MAX_BACKOFF)
     }
 }
 

@@ -27,7 +27,7 @@ pub use submit::HANDLED;
 
 /// Days for which marks are kept.
 const DEFAULT_WINDOW: i64 = 7;
-const LONGEST_WINDOW: i64 = 14;
+const MAX_WINDOW: i64 = 14;
 
 /// The counter of duplicates. It belongs to the inbox, because a branch of a distributed transaction uses an inbox without a
 /// consumer.
@@ -69,7 +69,7 @@ impl Inbox {
     #[must_use]
     pub fn window(self, days: u8) -> Self {
         Self {
-            window: i64::from(days).clamp(1, LONGEST_WINDOW),
+            window: i64::from(days).clamp(1, MAX_WINDOW),
             ..self
         }
     }

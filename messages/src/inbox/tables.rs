@@ -117,7 +117,7 @@ impl DayTable {
 mod tests {
     use super::*;
     use crate::inbox::mark::Mark;
-    use crate::inbox::{DEFAULT_WINDOW, LONGEST_WINDOW};
+    use crate::inbox::{DEFAULT_WINDOW, MAX_WINDOW};
 
     /// Whether the second delivery finds a mark of the first one, in a table that was not truncated between the two.
     fn is_detected(mark: &Mark, first: (i64, i64), second: (i64, i64), window: i64) -> bool {
@@ -131,7 +131,7 @@ mod tests {
 
     #[test]
     fn a_duplicate_within_the_window_is_detected_for_any_message_time() {
-        for window in [1, DEFAULT_WINDOW, LONGEST_WINDOW] {
+        for window in [1, DEFAULT_WINDOW, MAX_WINDOW] {
             for first in 0..2 * PERIOD {
                 for second in first..=first + window {
                     for made in first - 30..first + 30 {
@@ -153,7 +153,7 @@ mod tests {
     #[test]
     fn some_tables_expire_each_day() {
         for today in 0..TABLES {
-            let expired = expired(Dialect::Postgres, today, LONGEST_WINDOW).count();
+            let expired = expired(Dialect::Postgres, today, MAX_WINDOW).count();
             assert!(expired >= 3, "{expired}");
         }
         assert_eq!(of_days(Dialect::Postgres, &[3, 3 + TABLES, 4]).count(), 2);

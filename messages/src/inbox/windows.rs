@@ -27,7 +27,7 @@ const MARIADB_KEEP: &str = "insert into unanimo_inbox_windows (consumer, days, l
 
 /// Reads the longest window. Ignores consumers that last ran (`last_day`) more than their window ago, because all their marks have expired.
 /// The two extra days are for clocks that differ by a day, and for the current day, which is incomplete.
-static LONGEST: Statement =
+static SELECT_MAX_WINDOW: Statement =
     Statement::new("select max(days) from unanimo_inbox_windows where last_day + days + 2 >= $1");
 
 pub(super) fn create(dialect: Dialect) -> &'static str {
@@ -55,7 +55,7 @@ pub(super) async fn keep(
 
 /// The longest window of all consumers.
 pub(super) async fn longest(connection: &mut impl Connection, today: i64) -> Result<i64, BoxError> {
-    let longest = LONGEST.text(connection.dialect());
+    let longest = SELECT_MAX_WINDOW.text(connection.dialect());
     let found = connection.query(longest, &[Value::Integer(today)]).await?;
     Ok(found.first().map_or(0, |row| row.integer(0)))
 }

@@ -90,7 +90,7 @@ impl Log {
         if self.unseen.is_empty() {
             self.reread_backoff.reset();
         }
-        let pause = self.reread_backoff.next_pause();
+        let pause = self.reread_backoff.next_delay();
         tokio::select! {
             Some(transaction) = self.committed.recv() => self.unseen.push(transaction),
             () = sleep(pause), if !self.unseen.is_empty() => {}
@@ -142,7 +142,7 @@ impl Follower {
                 tracing::warn!(%error, "logical replication failed; the relay polls the outbox, and retries");
                 reported = error;
             }
-            sleep(backoff.next_pause()).await;
+            sleep(backoff.next_delay()).await;
         }
     }
 

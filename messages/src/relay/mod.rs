@@ -157,7 +157,7 @@ async fn run_sessions<D: OutboxDatabase, P: Publisher>(
             tracing::warn!(%error, "relay session failed; messages wait in the outbox, retrying with backoff");
             reported = error;
         }
-        if let Ok(_stopped) = timeout(backoff.next_pause(), stop.wait_for(|stop| *stop)).await {
+        if let Ok(_stopped) = timeout(backoff.next_delay(), stop.wait_for(|stop| *stop)).await {
             return;
         }
     }

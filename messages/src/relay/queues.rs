@@ -229,7 +229,7 @@ impl Queues {
             Err(PublishError::Unavailable { reason }) => {
                 match self.outages.get_mut(&topic) {
                     Some(outage) if is_retry => {
-                        outage.retry_at = now + outage.backoff.next_pause();
+                        outage.retry_at = now + outage.backoff.next_delay();
                         outage.waiting = Some(row);
                     }
                     Some(_) => self.release([row.position]),
@@ -240,7 +240,7 @@ impl Queues {
                         let outage = TopicOutage {
                             position: row.position,
                             waiting: Some(row),
-                            retry_at: now + backoff.next_pause(),
+                            retry_at: now + backoff.next_delay(),
                             backoff,
                         };
                         self.outages.insert(topic.clone(), outage);

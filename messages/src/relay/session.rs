@@ -109,7 +109,7 @@ impl<P: Publisher> RelaySession<P> {
                 continue;
             }
             let pause = match log_pause {
-                _ if self.queues.is_busy() => self.busy_backoff.next_pause(),
+                _ if self.queues.is_busy() => self.busy_backoff.next_delay(),
                 Some(pause) if self.queues.is_idle() => pause,
                 _ => IDLE_POLL_INTERVAL,
             };

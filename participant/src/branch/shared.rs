@@ -229,7 +229,7 @@ impl SharedBranches {
                         return Some(AnswerSource::LocalBranch);
                     }
                     // The branch can take over the promise once the call of this process has ended.
-                    self.supervisor.wait(backoff.next_pause()).await?;
+                    self.supervisor.wait(backoff.next_delay()).await?;
                 }
             }
         }

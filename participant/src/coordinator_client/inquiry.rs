@@ -13,7 +13,7 @@ use crate::backoff::Jitter;
 use crate::branch::{Branches, BranchesInDoubt, Requester};
 use crate::lifecycle::Lifecycle;
 use crate::statistics::Counters;
-use unanimo_core::participant::{Backoff, FIRST_INQUIRY_PAUSE, MAX_INQUIRIES};
+use unanimo_core::participant::{Backoff, INITIAL_INQUIRY_BACKOFF, MAX_INQUIRIES};
 
 /// Timeout of one call. The client tries all nodes within it, and the next round retries.
 const CALL_TIMEOUT: Duration = Duration::from_secs(1);
@@ -42,7 +42,7 @@ impl Inquirer {
                 () = self.lifecycle.stopping() => return,
                 () = rounds.until_due(&self.in_doubt) => {}
             }
-            let pause = self.jitter.of(rounds.backoff.next_pause());
+            let pause = self.jitter.of(rounds.backoff.next_delay());
             // A cancelled round has handled every answer that it received; the other branches inquire after the participant's restart.
             let asked = tokio::select! {
                 () = self.lifecycle.stopping() => return,
@@ -63,7 +63,7 @@ impl Inquirer {
             // The next round includes branches that become due meanwhile.
             tokio::select! {
                 () = self.lifecycle.stopping() => return,
-                () = tokio::time::sleep(pause.min(FIRST_INQUIRY_PAUSE)) => {}
+                () = tokio::time::sleep(pause.min(INITIAL_INQUIRY_BACKOFF)) => {}
             }
         }
     }
@@ -150,7 +150,7 @@ struct Rounds {
 impl Rounds {
     fn new(pause_max: Duration) -> Self {
         Self {
-            backoff: Backoff::new(FIRST_INQUIRY_PAUSE, pause_max),
+            backoff: Backoff::new(INITIAL_INQUIRY_BACKOFF, pause_max),
             is_failing: false,
             failures: 0,
         }
@@ -186,24 +186,24 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn an_outage_ends_once_the_decisions_are_delivered() {
-        let pause_max = FIRST_INQUIRY_PAUSE * 10;
+        let pause_max = INITIAL_INQUIRY_BACKOFF * 10;
         let [first, second] = [1, 2].map(|at| TransactionId::new(Timestamp::from_unix_ms(at), 0));
-        let in_doubt = BranchesInDoubt::new(FIRST_INQUIRY_PAUSE);
+        let in_doubt = BranchesInDoubt::new(INITIAL_INQUIRY_BACKOFF);
         let mut rounds = Rounds::new(pause_max);
         let failed = Err::<bool, _>("no leader");
         in_doubt.note_prepared(first, Timestamp::default());
         for round in 0..8 {
             rounds.until_due(&in_doubt).await;
-            assert_eq!(in_doubt.take_due(rounds.backoff.next_pause()), [first]);
+            assert_eq!(in_doubt.take_due(rounds.backoff.next_delay()), [first]);
             assert_eq!(
                 rounds.record_round(&failed),
                 round == 0,
                 "an outage is logged once"
             );
-            sleep(FIRST_INQUIRY_PAUSE).await;
+            sleep(INITIAL_INQUIRY_BACKOFF).await;
         }
         assert_eq!(
-            rounds.backoff.next_pause(),
+            rounds.backoff.next_delay(),
             pause_max,
             "the branch is still in doubt"
         );
@@ -214,7 +214,7 @@ mod tests {
             in_doubt.note_prepared(second, Timestamp::default());
         };
         tokio::join!(rounds.until_due(&in_doubt), next_outage);
-        assert_eq!(rounds.backoff.next_pause(), FIRST_INQUIRY_PAUSE);
+        assert_eq!(rounds.backoff.next_delay(), INITIAL_INQUIRY_BACKOFF);
         assert!(rounds.record_round(&failed), "the next outage is logged");
     }
 }

@@ -83,7 +83,7 @@ pub(super) async fn register_once(
 /// votes until the participant has registered with it. It may also be a foreign cluster that keeps calling, hence the backoff.
 pub(super) async fn called_by_other_cluster(lifecycle: &Lifecycle, backoff: &mut Backoff, jitter: &Jitter) {
     lifecycle.called_by_other_cluster().await;
-    tokio::time::sleep(jitter.of(backoff.next_pause())).await;
+    tokio::time::sleep(jitter.of(backoff.next_delay())).await;
 }
 
 /// Logs that the identity of the participant's cluster has changed.
@@ -115,8 +115,8 @@ pub(crate) struct Registrar {
     pub(crate) identity: IdentityHeader,
     pub(crate) options: Arc<ParticipantOptions>,
     pub(crate) generation: Generation,
-    /// The end of the journal before the first unconfirmed generation: see [`Reach`](unanimo_core::Reach).
-    pub(crate) reach: Position,
+    /// The end of the journal before the first unconfirmed generation: see [`RegistrationPosition`](unanimo_core::RegistrationPosition).
+    pub(crate) registration_position: Position,
     pub(crate) store: Arc<Store>,
     pub(crate) ended: Arc<EndedTransactions>,
     pub(crate) recovery: Arc<BranchRecovery>,
@@ -135,7 +135,7 @@ impl Registrar {
             // A cancelled call may still register the participant, which is harmless.
             let registered = tokio::select! {
                 () = self.lifecycle.stopping() => return,
-                registered = self.register(self.reach) => registered,
+                registered = self.register(self.registration_position) => registered,
             };
             if let Err(error) = &registered {
                 refusals.count(error);
@@ -167,7 +167,7 @@ impl Registrar {
             }
             tokio::select! {
                 () = self.lifecycle.stopping() => return,
-                () = tokio::time::sleep(self.jitter.of(backoff.next_pause())) => {}
+                () = tokio::time::sleep(self.jitter.of(backoff.next_delay())) => {}
             }
         }
     }

@@ -83,7 +83,7 @@ impl SharedRegistrar {
                     backoff.reset();
                     HEARTBEAT_INTERVAL
                 }
-                HeartbeatOutcome::Failed => self.jitter.of(backoff.next_pause()),
+                HeartbeatOutcome::Failed => self.jitter.of(backoff.next_delay()),
                 HeartbeatOutcome::Stopped => return,
             };
             let known = self.identity.known();

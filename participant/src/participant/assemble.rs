@@ -143,7 +143,7 @@ impl Assembly {
         store.record_start(&self.options, generation).await?;
         let start = Witness {
             generation,
-            position: replayed.reach,
+            position: replayed.registration_position,
         };
         Ok(OpenStorage {
             store,
@@ -231,7 +231,7 @@ impl Assembly {
             options: self.options,
             credentials: self.credentials,
             generation: storage.start.generation,
-            reach: storage.start.position,
+            registration_position: storage.start.position,
             store: storage.store,
             router: Arc::new(router),
             set_aside,

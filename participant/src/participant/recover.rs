@@ -126,7 +126,7 @@ impl Participant {
                 identity: inner.identity.clone(),
                 options: Arc::clone(&inner.options),
                 generation: inner.generation,
-                reach: inner.reach,
+                registration_position: inner.registration_position,
                 store: Arc::clone(&inner.store),
                 ended: Arc::clone(&inner.ended_transactions),
                 recovery: Arc::clone(&inner.recovery),

@@ -305,7 +305,7 @@ impl ResourceCalls {
                 }
                 Err(failure) => failure,
             };
-            let pause = self.supervisor.next_pause(&mut backoff);
+            let pause = self.supervisor.next_delay(&mut backoff);
             Box::pin(self.wait_for_retry(transaction, what, redo, failure, pause)).await?;
         }
     }

@@ -129,14 +129,14 @@ impl CallSupervisor {
         Backoff::new(INITIAL_BACKOFF, self.max_backoff)
     }
 
-    /// The next pause of a backoff, with jitter.
-    pub(super) fn next_pause(&self, backoff: &mut Backoff) -> Duration {
-        self.jitter.of(backoff.next_pause())
+    /// The next delay of a backoff, with jitter.
+    pub(super) fn next_delay(&self, backoff: &mut Backoff) -> Duration {
+        self.jitter.of(backoff.next_delay())
     }
 
-    /// Sleeps for the next pause of a backoff. None if the participant stops.
+    /// Sleeps for the next delay of a backoff. None if the participant stops.
     pub(super) async fn back_off(&self, backoff: &mut Backoff) -> Option<()> {
-        self.wait(self.next_pause(backoff)).await
+        self.wait(self.next_delay(backoff)).await
     }
 
     /// Records failures of branches from earlier generations, so that each branch stops the participant once, and not at every start.

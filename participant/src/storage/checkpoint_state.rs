@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use unanimo_core::participant::{DurableWatermark, JournalState};
-use unanimo_core::{Position, Reach, Record, TransactionId};
+use unanimo_core::{Position, Record, RegistrationPosition, TransactionId};
 use unanimo_journal::Sequence;
 use unanimo_proto::storage::Bookmark;
 
@@ -24,7 +24,7 @@ impl CheckpointState {
         let at_last_end = bookmark.map(|bookmark| JournalState {
             generation: bookmark.generation,
             identity: bookmark.identity,
-            reach: Reach::from_position(bookmark.reach),
+            registration: RegistrationPosition::from_position(bookmark.registration_position),
             closed: bookmark.closed.map(closed),
         });
         Self {

@@ -51,7 +51,7 @@ pub(crate) struct ReplayResult {
     /// The generation of the last start in the journal.
     pub(crate) generation: Generation,
     /// The position with which the next generation registers.
-    pub(crate) reach: Position,
+    pub(crate) registration_position: Position,
     pub(crate) checkpoint_state: CheckpointState,
     /// The retained part of the journal.
     pub(crate) retention: RetentionIndex,
@@ -138,7 +138,7 @@ impl<'a> Replay<'a> {
         Ok(ReplayResult {
             in_doubt,
             generation: state.generation,
-            reach: state.registered_position(Position(self.last.get())),
+            registration_position: state.registered_position(Position(self.last.get())),
             checkpoint_state: self.checkpoint_state,
             retention: self.retention,
             failed_before,

@@ -104,7 +104,7 @@ impl TableQueue {
             transaction: covered.transaction,
             generation: state.generation,
             identity: state.identity,
-            reach: state.reach.position(),
+            registration_position: state.registration.position(),
             closed: closed.map(|closed| (closed.below, closed.position)),
             read_from: covered.read_from,
             promises: covered.promises,

@@ -27,8 +27,8 @@ pub struct Bookmark {
     pub generation: Generation,
     /// The cluster's identity in the last confirmed registration up to that record.
     pub identity: Option<ClusterIdentity>,
-    /// [`Reach::position`](unanimo_core::Reach::position) at that record.
-    pub reach: Option<Position>,
+    /// [`RegistrationPosition::position`](unanimo_core::RegistrationPosition::position) at that record.
+    pub registration_position: Option<Position>,
     /// The watermark, and the position of the last record that raised it.
     pub closed: Option<(TransactionId, Position)>,
     /// Replay reads every record from this position on.
@@ -61,7 +61,7 @@ pub fn encode_bookmark(bookmark: &Bookmark) -> Vec<u8> {
         transaction: transaction_to_disk(bookmark.transaction),
         generation: bookmark.generation.0,
         identity: optional_identity_to_disk(bookmark.identity),
-        reach: bookmark.reach.map(|position| position.0),
+        registration_position: bookmark.registration_position.map(|position| position.0),
         closed,
         read_from: bookmark.read_from.0,
         promises: bookmark.promises.iter().map(|position| position.0).collect(),
@@ -96,7 +96,7 @@ pub fn decode_bookmark(bytes: &[u8]) -> Result<Bookmark, UnreadableRecord> {
         transaction: transaction_from_disk(&bookmark.transaction)?,
         generation: Generation(bookmark.generation),
         identity: optional_identity_from_disk("identity", &bookmark.identity)?,
-        reach: bookmark.reach.map(Position),
+        registration_position: bookmark.registration_position.map(Position),
         closed: closed.transpose()?,
         read_from: Position(bookmark.read_from),
         promises: bookmark.promises.into_iter().map(Position).collect(),

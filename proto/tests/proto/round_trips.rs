@@ -426,7 +426,7 @@ proptest! {
 
     #[test]
     fn bookmarks_round_trip(
-        participant in participant(), transaction in transaction(), position in 1..u64::MAX, reach in any::<Option<u64>>(),
+        participant in participant(), transaction in transaction(), position in 1..u64::MAX, registration_position in any::<Option<u64>>(),
         closed in prop::option::of((transaction(), any::<u64>())), promises in any::<Vec<u64>>(), identity in prop::option::of(identity()),
         ends in prop::collection::vec((any::<u64>(), any::<u64>(), transaction()), 0..5), numbers in any::<[u64; 3]>()
     ) {
@@ -439,7 +439,7 @@ proptest! {
             transaction,
             generation: Generation(generation),
             identity,
-            reach: reach.map(Position),
+            registration_position: registration_position.map(Position),
             closed: closed.map(|(below, position)| (below, Position(position))),
             read_from: Position(read_from),
             promises: promises.into_iter().map(Position).collect(),

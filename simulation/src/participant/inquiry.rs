@@ -25,7 +25,7 @@ impl World {
             // A long gap since the last inquiry means that a coordinator has delivered the earlier decisions, so the backoff starts over.
             node.backoff.reset_if_idle(due.saturating_sub(node.inquired_at));
             node.inquired_at = now;
-            for id in node.in_doubt.take_due(now, node.backoff.next_pause()) {
+            for id in node.in_doubt.take_due(now, node.backoff.next_delay()) {
                 self.step_branch(node_index, id, BranchInput::TimerFired, None);
             }
             let queued_inquiries = std::mem::take(&mut self.participants[node_index].queued_inquiries);

@@ -93,7 +93,7 @@ impl World {
         let state = node.durable.state;
         // The incarnation replaces a generation's random bits, so that starts from copies of one disk get different generations.
         node.process = state.generation.next(incarnation);
-        let can_continue = self.knobs.shared_journal > 0 && state.reach.position().is_none();
+        let can_continue = self.knobs.shared_journal > 0 && state.registration.position().is_none();
         node.is_unlisted = can_continue && journal.end() > 0 && !runs_from_a_copy;
         node.start = Witness {
             generation: if node.is_unlisted {
@@ -154,7 +154,7 @@ impl World {
             self.register(node_index);
         }
         let node = &mut self.participants[node_index];
-        if !node.is_registered && state.reach.position().is_none() {
+        if !node.is_registered && state.registration.position().is_none() {
             node.is_registered = true;
             node.disks.forget_newest();
             self.watch.record_event(&Event::Registered { at, generation });

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use unanimo_core::participant::{
-    Backoff, FIRST_INQUIRY_PAUSE, InquirySchedule, JournalState, ReadOnlyBranches, RetentionIndex, Watermark,
+    Backoff, INITIAL_INQUIRY_BACKOFF, InquirySchedule, JournalState, ReadOnlyBranches, RetentionIndex,
+    Watermark,
 };
 use unanimo_core::table::Witness;
 use unanimo_core::{Branch, Generation, Position, Record, RequestHash, TransactionId};
@@ -53,7 +54,7 @@ impl Participant {
         Self {
             disks,
             in_doubt: InquirySchedule::new(Duration::from_millis(inquiry_after)),
-            backoff: Backoff::new(FIRST_INQUIRY_PAUSE, Duration::from_millis(longest)),
+            backoff: Backoff::new(INITIAL_INQUIRY_BACKOFF, Duration::from_millis(longest)),
             read_only: ReadOnlyBranches::new(usize::MAX),
             ..Self::default()
         }

@@ -9,7 +9,7 @@ use super::transactions::is_awaited;
 use super::view::ClusterView;
 
 /// Maximum number of wait-for edges to follow. Looking up each transaction costs a call to every node.
-const LONGEST_CHAIN: usize = 8;
+const MAX_CHAIN_LENGTH: usize = 8;
 
 impl ClusterOperator {
     /// Extends a `lock_held` diagnosis by following the lock holders until the chain ends or forms a deadlock. None if the lock's holder
@@ -27,7 +27,7 @@ impl ClusterOperator {
                 return Some(deadlock(diagnosis, &chain[index..]));
             }
             let known = match holder.parse::<TransactionId>() {
-                Ok(holder) if chain.len() < LONGEST_CHAIN => self.find(view, holder).await.ok().flatten(),
+                Ok(holder) if chain.len() < MAX_CHAIN_LENGTH => self.find(view, holder).await.ok().flatten(),
                 Ok(_) | Err(_) => None,
             };
             next = known.as_ref().and_then(blocker);

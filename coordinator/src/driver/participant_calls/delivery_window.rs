@@ -181,7 +181,7 @@ impl DeliveryWindow {
             let replies_before = state.replies;
             let Some(outage) = &mut state.outage else { continue };
             // Counted from the start of this probe, because a call that hangs must not delay the next probe.
-            outage.next_probe = Instant::now() + outage.backoff.next_pause();
+            outage.next_probe = Instant::now() + outage.backoff.next_delay();
             return Some(Permit {
                 window: Arc::clone(self),
                 replies_before,
@@ -233,7 +233,7 @@ impl Permit {
         let mut state = self.window.state();
         if state.replies == self.replies_before && state.outage.is_none() {
             let mut backoff = call_backoff();
-            let next_probe = Instant::now() + backoff.next_pause();
+            let next_probe = Instant::now() + backoff.next_delay();
             state.outage = Some(ProbeSchedule { backoff, next_probe });
         }
     }

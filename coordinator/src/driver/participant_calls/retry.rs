@@ -69,7 +69,7 @@ impl Retry {
             if can_fail_over(&error) {
                 continue;
             }
-            let pause = backoff.next_pause();
+            let pause = backoff.next_delay();
             let Some(permit) = permit else {
                 sleep(retry_after(&error).unwrap_or(pause)).await;
                 continue;

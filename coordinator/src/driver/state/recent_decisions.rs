@@ -12,7 +12,7 @@ const SAMPLE_SECONDS: u32 = 5;
 const SAMPLE_MS: u64 = SAMPLE_SECONDS as u64 * 1000;
 const SAMPLES: usize = 60;
 /// Longest time to a decision that the histogram distinguishes: ten minutes.
-const LONGEST_US: u64 = 600 * 1_000_000;
+const HISTOGRAM_MAX_US: u64 = 600 * 1_000_000;
 
 /// Counts decisions, and records their latencies.
 pub(in crate::driver) struct RecentDecisions {
@@ -30,7 +30,7 @@ struct DecisionSamples {
 
 impl RecentDecisions {
     pub(in crate::driver) fn new() -> Self {
-        let latencies = match Histogram::new_with_bounds(1, LONGEST_US, 2) {
+        let latencies = match Histogram::new_with_bounds(1, HISTOGRAM_MAX_US, 2) {
             Ok(latencies) => latencies,
             Err(error) => unreachable!("invalid histogram bounds: {error}"),
         };
@@ -131,7 +131,7 @@ mod tests {
         // The histogram has two significant digits.
         assert!((1980..=2020).contains(&ended[0].median_us), "{ended:?}");
         assert!((990_000..=1_010_000).contains(&ended[0].p99_us), "{ended:?}");
-        assert!(ended[1].p99_us >= LONGEST_US / 100 * 99, "{ended:?}");
+        assert!(ended[1].p99_us >= HISTOGRAM_MAX_US / 100 * 99, "{ended:?}");
     }
 
     #[test]

@@ -70,14 +70,14 @@ fn malformed_messages_are_refused() {
         })
         .is_err()
     );
-    let nameless = wire::AppendRequest {
+    let unnamed = wire::AppendRequest {
         entries: vec![wire::Entry {
             id: None,
             payload: None,
         }],
         ..good
     };
-    assert!(append::from_wire(nameless).is_err());
+    assert!(append::from_wire(unnamed).is_err());
     let unlisted = wire::Membership {
         configs: vec![wire::membership::NodeSet { nodes: vec![1, 2] }],
         nodes: vec![wire::Node {

@@ -91,7 +91,7 @@ async fn click(http: &HttpClient, shops: &[String; 2], first: usize, key: &str, 
         if Instant::now() > deadline {
             return Answer::Missing(error);
         }
-        sleep(backoff.next_pause()).await;
+        sleep(backoff.next_delay()).await;
         attempt += 1;
     }
 }

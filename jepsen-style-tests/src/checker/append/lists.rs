@@ -77,7 +77,7 @@ impl<'a> Lists<'a> {
                 lists.txns.push(txn);
             }
         }
-        for attempt in &transactions.nameless {
+        for attempt in &transactions.unnamed {
             let fate = if attempt.kind() == Kind::Fail {
                 LikelyOutcome::Aborted
             } else {

@@ -149,13 +149,13 @@ async fn restore_power(cluster: &mut Cluster, members: &[Member]) -> Result<Vec<
     let mut lost = Vec::new();
     for member in members {
         let disk = disk_of(cluster, *member)?;
-        lost.push(mount_again(disk).map_err(failed(member))?);
+        lost.push(remount(disk).map_err(failed(member))?);
     }
     restore_health(cluster, None).await?;
     Ok(lost)
 }
 
-fn mount_again(disk: &Disk) -> io::Result<bool> {
+fn remount(disk: &Disk) -> io::Result<bool> {
     if disk.device()?.is_none() {
         disk.mount()?;
     }

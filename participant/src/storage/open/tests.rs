@@ -215,7 +215,10 @@ fn findings(replayed: &ReplayResult, table: &MemoryTable) -> Findings {
         (promise.branch.transaction(), (sequence, prepared))
     };
     let closed = replayed.checkpoint_state.latest().closed;
-    let others = format!("{:?} {:?} {closed:?}", replayed.generation, replayed.reach);
+    let others = format!(
+        "{:?} {:?} {closed:?}",
+        replayed.generation, replayed.registration_position
+    );
     let entries = table.scan(&[], None, usize::MAX).unwrap().into_iter();
     let entries = entries.filter(|(key, _)| key != b"\0bookmark").collect();
     (replayed.in_doubt.iter().map(promise).collect(), others, entries)

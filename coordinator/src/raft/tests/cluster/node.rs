@@ -107,7 +107,7 @@ impl Site {
         }
         let listener = match self.listener.take() {
             Some(listener) => listener,
-            None => bind_again(&self.address).await,
+            None => rebind(&self.address).await,
         };
         let stop = CancellationToken::new();
         let limit = unanimo_proto::transport::MAX_MESSAGE_BYTES;
@@ -132,7 +132,7 @@ impl Site {
 }
 
 /// Binds the address, retrying while old connections still hold it.
-pub(super) async fn bind_again(address: &str) -> TcpListener {
+pub(super) async fn rebind(address: &str) -> TcpListener {
     let bound = timeout(DEADLINE, async {
         loop {
             match TcpListener::bind(address).await {

@@ -7,7 +7,7 @@ use futures::future::join_all;
 use tokio::time::timeout;
 use unanimo_core::table::CommandResult;
 
-use super::node::{Cluster, DEADLINE, bind_again};
+use super::node::{Cluster, DEADLINE, rebind};
 use crate::raft::tests::fixture::{acknowledge, bind, decide, participant, register, transaction};
 use crate::raft::types::ReplicaStatus;
 use crate::raft::{MembershipError, NodeId, ProposeError, ReplicaOptions, Role, StartError};
@@ -356,7 +356,7 @@ async fn calls_to_a_dead_node_back_off() {
     let away = 1 + leader % 3;
     cluster.stop(away).await;
     // Listens in place of the node, counts connections and drops them.
-    let listener = bind_again(&cluster.sites[&away].address).await;
+    let listener = rebind(&cluster.sites[&away].address).await;
     let calls = Arc::new(AtomicU64::new(0));
     let counter = Arc::clone(&calls);
     let stub_server = tokio::spawn(async move {

@@ -98,7 +98,7 @@ fn keys<'a>(transactions: &Transactions<'a>) -> Vec<(Option<&'a str>, Key<'a>)> 
     let mut keys: BTreeMap<&str, Key<'a>> = BTreeMap::new();
     let mut alone = Vec::new();
     let named = transactions.known.values().flat_map(|known| &known.attempts);
-    for attempt in named.chain(&transactions.nameless) {
+    for attempt in named.chain(&transactions.unnamed) {
         let one = match key(attempt) {
             Some(name) => keys.entry(name).or_default(),
             None if attempt.call().transaction().is_some() => continue,
