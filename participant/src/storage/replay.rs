@@ -17,11 +17,11 @@ use crate::StartError;
 /// tests, whose few branches would otherwise fit a single extent, so that no segment could be released.
 const OUTCOMES_PER_EXTENT: u64 = if cfg!(test) { 8 } else { 1024 };
 
-/// Number of records that replay reads between two calls of `fold`, which writes finished branches to the table. Only prepared branches
-/// stay in memory after a fold, so memory does not grow with the journal.
-const RECORDS_PER_FOLD: usize = 1024;
+/// Number of records that replay reads between two calls of `flush`, which writes finished branches to the table. Only prepared branches
+/// stay in memory after a flush, so memory does not grow with the journal.
+const RECORDS_PER_FLUSH: usize = 1024;
 
-/// Folds the journal into the state for recovery: prepared branches in memory, and every finished branch in the branch table.
+/// Replays the journal into the state for recovery: prepared branches in memory, and every finished branch in the branch table.
 ///
 /// The table may have lost everything since its last checkpoint, or all its data. It names the last record that it covers, and replay
 /// writes the later ones into it again. Of the records that precede the bookmark, replay reads only the Prepared records of branches that
@@ -35,10 +35,10 @@ pub(crate) struct Replay<'a> {
     /// The position of the bookmark, which covers all earlier records except those of branches in doubt.
     bookmark_position: Sequence,
     recovery: Recovery,
-    /// Number of records read since the last fold.
-    unfolded: usize,
-    /// The last record that is folded.
-    folded: Sequence,
+    /// Number of records read since the last flush.
+    unflushed: usize,
+    /// The last record that is flushed.
+    flushed: Sequence,
     checkpoint_state: CheckpointState,
     retention: RetentionIndex,
     last: Sequence,
@@ -75,8 +75,8 @@ impl<'a> Replay<'a> {
                 Sequence::new(bookmark.position.0)
             }),
             recovery: Recovery::default(),
-            unfolded: 0,
-            folded: Sequence::BEFORE_FIRST,
+            unflushed: 0,
+            flushed: Sequence::BEFORE_FIRST,
             checkpoint_state: CheckpointState::new(bookmark),
             retention: bookmark.map_or_else(|| RetentionIndex::new(OUTCOMES_PER_EXTENT), retention_at),
             last: Sequence::BEFORE_FIRST,
@@ -107,9 +107,9 @@ impl<'a> Replay<'a> {
             }
         }
         self.recovery.apply(position, record)?;
-        self.unfolded += 1;
-        if self.unfolded >= RECORDS_PER_FOLD {
-            self.fold()?;
+        self.unflushed += 1;
+        if self.unflushed >= RECORDS_PER_FLUSH {
+            self.flush()?;
         }
         Ok(())
     }
@@ -123,7 +123,7 @@ impl<'a> Replay<'a> {
                 journal: self.last,
             });
         }
-        self.fold()?;
+        self.flush()?;
         let mut in_doubt: Vec<RecoveredBranch> = self.recovery.into_branches().collect();
         in_doubt.sort_by_key(|promise| promise.position);
         let state = self.checkpoint_state.latest();
@@ -190,10 +190,10 @@ impl<'a> Replay<'a> {
     }
 
     /// Writes the finished branches to the table. Prepared branches stay in memory until replay reads their outcomes.
-    fn fold(&mut self) -> Result<(), StartError> {
+    fn flush(&mut self) -> Result<(), StartError> {
         // The table may already have the outcome of a branch that was prepared up to this position, although replay has not read that
         // record yet.
-        let compared = Position(self.folded.max(self.covered).get());
+        let compared = Position(self.flushed.max(self.covered).get());
         for promise in self
             .recovery
             .in_doubt()
@@ -217,7 +217,7 @@ impl<'a> Replay<'a> {
                 phase => unreachable!("no finished branch is in {phase:?}"),
             }
         }
-        (self.folded, self.unfolded) = (self.last, 0);
+        (self.flushed, self.unflushed) = (self.last, 0);
         Ok(self.table.put(&finished, self.covered.max(self.last))?)
     }
 

@@ -206,7 +206,7 @@ async fn restore_is_retried_until_it_succeeds() {
 async fn a_lost_branch_table_is_rebuilt_from_the_journal() {
     let mut world = World::new();
     let (participant, peer) = world.start().await;
-    // Writes more records than replay handles in one batch (a fold), so that the records of the first branch fall into two folds.
+    // Writes more records than replay handles in one batch, so that the records of the first branch fall into two batches.
     peer.yes(transaction(1)).await;
     peer.yes(transaction(2)).await;
     for n in 3..1300 {
@@ -373,7 +373,7 @@ async fn records_that_contradict_each_other_are_refused() {
         request_hash: unanimo_core::RequestHash::from_bytes([7; 32]),
     };
     let mut far_apart = vec![started(1), committed.clone()];
-    // Puts the contradicting records so far apart that replay reads them in different batches (folds).
+    // Puts the contradicting records so far apart that replay reads them in different batches.
     far_apart.extend((2..1500).map(|n| Record::Aborted {
         transaction: transaction(n),
         reason: String::new(),
