@@ -25,8 +25,8 @@ use crate::shared_journal::UNREGISTERED;
 use crate::{Durable, Preparation, ResourceError, Settlement};
 
 /// Follows the error of a missing promise, if the shared journal may have forgotten its commit (R7).
-const MAY_BE_COMMITTED: &str = "the transaction is closed, so another process may have committed it and deleted its mark: check the \
-                                service's data before you apply it by hand; if it is applied, only restart this process";
+const MAY_BE_COMMITTED: &str = "if the transaction is closed, another process may have committed it and deleted its mark: check the \
+                                service's data before you apply it by hand";
 
 /// Makes the calls to the resource manager. Once the participant has stopped, the users of this type cancel running calls by dropping them.
 pub(crate) struct ResourceCalls {
@@ -346,10 +346,9 @@ impl ResourceCalls {
             CallFailure::PromiseLost(mut error) => {
                 if let (StuckCall::Commit, Some(shared)) = (what, &self.shared) {
                     // The lookup updates the watermark: another process may have closed the transaction since the last heartbeat.
-                    self.find(shared, transaction)
-                        .await
-                        .ok_or(Interruption::Stopping)?;
-                    if Some(transaction) < shared.closed() {
+                    let found = self.try_find(shared, transaction).await;
+                    let has_failed = found.ok_or(Interruption::Stopping)?.is_none();
+                    if has_failed || Some(transaction) < shared.closed() {
                         error = format!("{error}; {MAY_BE_COMMITTED}");
                     }
                 }

@@ -465,41 +465,25 @@ async fn a_late_commit_of_a_closed_transaction_is_acknowledged() {
     assert_eq!(process.statistics().violations, 0);
 }
 
-/// Another process may have committed the transaction, and deleted its mark.
+/// Another process may have committed the transaction, and deleted its mark. No heartbeat has reported the watermark yet, and the lookup
+/// may fail.
 #[tokio::test]
 async fn a_missing_promise_of_a_closed_transaction_is_reported_as_possibly_committed() {
-    let coordinator = FakeCoordinator::start();
-    let journal = Journal::new();
-    let (process, peer) = start(&coordinator, journal.clone()).await;
     let (forgotten, below) = (transaction(2), transaction(3));
-    assert_eq!(peer.prepare(forgotten, "x").await.unwrap().vote, Vote::Yes);
-    journal
-        .promises
-        .lock()
-        .unwrap()
-        .insert(forgotten, Lookup::Closed { below });
-    journal.state.lock().unwrap().closed = Some(below);
-    let heartbeats = || journal.heartbeats.load(Ordering::Relaxed);
-    let before = heartbeats();
-    eventually("the watermark is read", || heartbeats() > before + 1).await;
-    peer.commit(forgotten).await.unwrap_err();
-    let error = &process.stuck_branches()[0].error;
-    assert!(error.contains("another process may have committed it"), "{error}");
-}
-
-/// No heartbeat has reported the watermark yet, so only a lookup shows that the transaction is closed.
-#[tokio::test]
-async fn a_promise_closed_since_the_last_heartbeat_is_reported_as_possibly_committed() {
-    let coordinator = FakeCoordinator::start();
-    let journal = Journal::new();
-    let (process, peer) = start(&coordinator, journal.clone()).await;
-    let (forgotten, below) = (transaction(2), transaction(3));
-    assert_eq!(peer.prepare(forgotten, "x").await.unwrap().vote, Vote::Yes);
-    let closed = Lookup::Closed { below };
-    journal.promises.lock().unwrap().insert(forgotten, closed);
-    peer.commit(forgotten).await.unwrap_err();
-    let error = &process.stuck_branches()[0].error;
-    assert!(error.contains("another process may have committed it"), "{error}");
+    for unreadable in [None, Some(forgotten)] {
+        let coordinator = FakeCoordinator::start();
+        let journal = Journal {
+            unreadable,
+            ..Journal::new()
+        };
+        let (process, peer) = start(&coordinator, journal.clone()).await;
+        assert_eq!(peer.prepare(forgotten, "x").await.unwrap().vote, Vote::Yes);
+        let closed = Lookup::Closed { below };
+        journal.promises.lock().unwrap().insert(forgotten, closed);
+        peer.commit(forgotten).await.unwrap_err();
+        let error = &process.stuck_branches()[0].error;
+        assert!(error.contains("another process may have committed it"), "{error}");
+    }
 }
 
 /// A promoted standby may have the promise, but not the commit.
