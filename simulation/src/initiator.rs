@@ -27,8 +27,8 @@ impl World {
 
     pub(crate) fn begin_work(&mut self, node_index: usize) {
         let work = self.work(node_index);
-        let id = self.watch.names.id(work.transaction);
-        let earlier = self.earlier_call(&work.want, id);
+        let id = self.observer.names.id(work.transaction);
+        let earlier = self.earlier_call(&work.kind, id);
         let initiator = &mut self.initiators[node_index];
         initiator.deadline = self.now + work.timeout_ms * MS;
         initiator.since = self.now;
@@ -43,7 +43,7 @@ impl World {
                 .filter(|(member, _)| *member < number)
                 .collect()
         };
-        match &work.want {
+        match &work.kind {
             RequestKind::Submit { moves, .. } => {
                 let moves = existing(moves);
                 if moves.is_empty() {
@@ -80,9 +80,9 @@ impl World {
 
     /// Which earlier call may have started the transaction, as far as the client library can tell. The library knows whether the
     /// application has just generated the id.
-    fn earlier_call(&self, want: &RequestKind, id: Option<TransactionId>) -> EarlierCall {
+    fn earlier_call(&self, kind: &RequestKind, id: Option<TransactionId>) -> EarlierCall {
         let is_new = id.is_none() || self.initiators.iter().all(|other| other.id != id);
-        match want {
+        match kind {
             RequestKind::Interactive { .. } => EarlierCall::Join,
             RequestKind::Submit { key: None, .. } if is_new => EarlierCall::None,
             RequestKind::Submit { key: Some(_), .. } if is_new => EarlierCall::SameKey,
@@ -93,24 +93,29 @@ impl World {
     }
 
     fn ids_under_the_same_key(&self, work: &Work) -> Vec<TransactionId> {
-        let RequestKind::Submit { key: Some(key), .. } = &work.want else {
+        let RequestKind::Submit { key: Some(key), .. } = &work.kind else {
             return Vec::new();
         };
         let same = self.schedule.works.iter().filter(
-            |other| matches!(&other.want, RequestKind::Submit { key: Some(of), .. } if of.owned() == key.owned()),
+            |other| matches!(&other.kind, RequestKind::Submit { key: Some(of), .. } if of.owned() == key.owned()),
         );
-        same.filter_map(|other| self.watch.names.id(other.transaction))
+        same.filter_map(|other| self.observer.names.id(other.transaction))
             .collect()
     }
 
     /// Records the balance changes that a request asks for, so that the final balances can be checked.
     fn expect(&mut self, id: TransactionId, hash: RequestHash, moves: &[(u8, Move)]) {
-        self.watch.names.learn_request(id, hash);
-        let wanted = self.watch.history.wanted.entry((id, hash)).or_default();
-        wanted.clear();
+        self.observer.names.learn_request(id, hash);
+        let requested_changes = self
+            .observer
+            .history
+            .requested_changes
+            .entry((id, hash))
+            .or_default();
+        requested_changes.clear();
         for (member, what) in moves {
             if let Move::By(by) = what {
-                *wanted.entry(*member).or_default() += by;
+                *requested_changes.entry(*member).or_default() += by;
             }
         }
     }
@@ -123,7 +128,7 @@ impl World {
         initiator.call = call;
         let me = Node::Initiator(node_index as u16);
         let (stage, node, id) = (initiator.stage, initiator.node, initiator.id);
-        let ask = match (stage, &work.want, id) {
+        let request = match (stage, &work.kind, id) {
             (Stage::Beginning, ..) => CoordinatorRequest::Begin,
             (Stage::Joining(which), RequestKind::Interactive { moves, .. }, Some(id)) => {
                 return self.call_participant(node_index, call, id, moves[which]);
@@ -157,7 +162,7 @@ impl World {
             }
             _ => return,
         };
-        self.send(me, Node::Coordinator(node), Message::Call { call, ask });
+        self.send(me, Node::Coordinator(node), Message::Call { call, request });
         self.wait(me, self.knobs.call_ms * MS, Timer::CallTimedOut { call });
     }
 
@@ -245,7 +250,7 @@ impl World {
             return;
         }
         let id = self.name_transaction(work.transaction, at);
-        let RequestKind::Interactive { moves, .. } = &work.want else {
+        let RequestKind::Interactive { moves, .. } = &work.kind else {
             return;
         };
         let members: Members = self.members_of(moves.iter().map(|(member, _)| *member));
@@ -257,7 +262,7 @@ impl World {
 
     fn handle_join_reply(&mut self, node_index: usize, answer: Option<(Generation, JoinAnswer)>) {
         let work = self.work(node_index);
-        let RequestKind::Interactive { moves, aborts } = &work.want else {
+        let RequestKind::Interactive { moves, aborts } = &work.kind else {
             return;
         };
         let Stage::Joining(which) = self.initiators[node_index].stage else {
@@ -304,9 +309,9 @@ impl World {
             initiator.node = (initiator.node + 1) % self.coordinators.len() as u8;
         }
         let initiator = &mut self.initiators[node_index];
-        let pause = initiator.pause;
-        initiator.pause = (pause * 2).min(MAX_BACKOFF);
-        if self.now + pause >= initiator.deadline {
+        let backoff = initiator.backoff;
+        initiator.backoff = (backoff * 2).min(MAX_BACKOFF);
+        if self.now + backoff >= initiator.deadline {
             return self.conclude_own(node_index, conclusion);
         }
         self.calls += 1;
@@ -314,7 +319,7 @@ impl World {
         self.initiators[node_index].call = call;
         self.wait(
             Node::Initiator(node_index as u16),
-            pause,
+            backoff,
             Timer::CallNext { call },
         );
     }
@@ -330,7 +335,7 @@ impl World {
     fn conclude(&mut self, node_index: usize, transaction: TransactionId, conclusion: Conclusion) {
         let work = self.work(node_index);
         let stage = std::mem::replace(&mut self.initiators[node_index].stage, Stage::Done);
-        let (request_hash, key) = match &work.want {
+        let (request_hash, key) = match &work.kind {
             RequestKind::Submit { key, .. } => {
                 let request = self.initiators[node_index].request.as_ref();
                 (request.map(|request| request.hash()), *key)
@@ -343,16 +348,16 @@ impl World {
         };
         let asked_again = self.initiators[node_index].lacks_outcome();
         match conclusion {
-            Conclusion::Unknown => self.watch.sometimes(Sometimes::OutcomeUnknownToItsInitiator),
-            Conclusion::NotStarted => self.watch.sometimes(Sometimes::NotStartedReported),
-            _ if asked_again => self.watch.sometimes(Sometimes::UnknownOutcomeRetried),
+            Conclusion::Unknown => self.observer.sometimes(Sometimes::OutcomeUnknownToItsInitiator),
+            Conclusion::NotStarted => self.observer.sometimes(Sometimes::NotStartedReported),
+            _ if asked_again => self.observer.sometimes(Sometimes::UnknownOutcomeRetried),
             _ => {}
         }
-        if matches!(work.want, RequestKind::Interactive { .. }) && conclusion == Conclusion::Committed {
-            self.watch.sometimes(Sometimes::InteractiveCommitted);
+        if matches!(work.kind, RequestKind::Interactive { .. }) && conclusion == Conclusion::Committed {
+            self.observer.sometimes(Sometimes::InteractiveCommitted);
         }
         let since = self.initiators[node_index].since;
-        self.watch.record_event(&Event::Concluded {
+        self.observer.record_event(&Event::Concluded {
             initiator: Node::Initiator(node_index as u16),
             since,
             transaction,
@@ -371,7 +376,7 @@ impl World {
 
     /// The application restarts before it has stored the result, and retries the call with the same id and key.
     fn restart_application(&mut self, node_index: usize) {
-        self.watch.sometimes(Sometimes::ResultLostAndCallRepeated);
+        self.observer.sometimes(Sometimes::ResultLostAndCallRepeated);
         let work = self.work(node_index);
         let (ended, timeout) = (&self.initiators[node_index], work.timeout_ms * MS);
         let repeated = Initiator {
@@ -397,12 +402,12 @@ impl World {
     /// Makes a call that reuses the id of an earlier call.
     fn call_again(&mut self, node_index: usize, timeout: Time) {
         let initiator = &mut self.initiators[node_index];
-        initiator.stage = match self.schedule.works[node_index].want {
+        initiator.stage = match self.schedule.works[node_index].kind {
             RequestKind::Interactive { aborts: true, .. } => Stage::Aborting,
             _ => Stage::Requesting,
         };
         if matches!(
-            self.schedule.works[node_index].want,
+            self.schedule.works[node_index].kind,
             RequestKind::Interactive { .. }
         ) && initiator.joined.len() < self.schedule.works[node_index].members()
         {
@@ -411,7 +416,7 @@ impl World {
         initiator.since = self.now;
         initiator.earlier = EarlierCall::SameId;
         initiator.may_have_started = false;
-        initiator.pause = Initiator::INITIAL_BACKOFF;
+        initiator.backoff = Initiator::INITIAL_BACKOFF;
         initiator.deadline = self.now + timeout;
         self.attempt(node_index);
     }

@@ -154,7 +154,7 @@ pub(crate) enum Reply {
 #[derive(Clone, Debug)]
 pub(crate) enum Message {
     /// A call to a coordinator.
-    Call { call: u64, ask: CoordinatorRequest },
+    Call { call: u64, request: CoordinatorRequest },
     /// The reply to a `Call`.
     Answered { call: u64, answer: CoordinatorReply },
     /// A call to a branch, from a coordinator or the application.
@@ -217,7 +217,7 @@ impl Message {
     /// The message's kind, as an index into `KINDS`.
     pub(crate) const fn kind(&self) -> u8 {
         match self {
-            Self::Call { ask, .. } => match ask {
+            Self::Call { request, .. } => match request {
                 CoordinatorRequest::Inquire(_) => 9,
                 CoordinatorRequest::Register(_) => 11,
                 _ => 0,
@@ -251,7 +251,7 @@ impl Message {
 
     pub(crate) const fn transaction(&self) -> Option<TransactionId> {
         match self {
-            Self::Call { ask, .. } => match ask {
+            Self::Call { request, .. } => match request {
                 CoordinatorRequest::Submit { transaction, .. }
                 | CoordinatorRequest::Commit { transaction, .. }
                 | CoordinatorRequest::Abort { transaction, .. }

@@ -3,8 +3,8 @@
 use std::rc::Rc;
 
 use crate::counters::{Counters, FaultCounter, Sometimes};
+use crate::observer::{BrokenInvariant, Hash, Transcript};
 use crate::schedule::{Fate, MessageKey, Schedule};
-use crate::watch::{BrokenInvariant, Hash, Transcript};
 use crate::world::World;
 
 /// The result of a run.
@@ -38,17 +38,17 @@ pub(crate) fn run(schedule: &Rc<Schedule>, format: TranscriptFormat) -> Outcome 
     };
     let mut world = World::new(Rc::clone(schedule), transcript);
     world.run();
-    let (transcript, hash) = match std::mem::replace(&mut world.watch.transcript, Transcript::Nothing) {
+    let (transcript, hash) = match std::mem::replace(&mut world.observer.transcript, Transcript::Nothing) {
         Transcript::Nothing => (String::new(), 0),
         Transcript::Hash(hash) => (String::new(), hash.0),
         Transcript::Text(text) => (text, 0),
     };
     Outcome {
-        broken: world.watch.broken,
-        counters: world.watch.counters,
-        faults: world.watch.faults,
+        broken: world.observer.broken,
+        counters: world.observer.counters,
+        faults: world.observer.faults,
         simulated_us: world.now,
-        transactions: world.watch.history.decided.len() as u64,
+        transactions: world.observer.history.decided.len() as u64,
         events: world.events,
         fates: world.fates,
         transcript,

@@ -3,9 +3,9 @@
 use std::fmt;
 use std::rc::Rc;
 
+use crate::observer::BrokenInvariant;
 use crate::run::{TranscriptFormat, run};
 use crate::schedule::Schedule;
-use crate::watch::BrokenInvariant;
 
 /// A malformed script.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -49,7 +49,7 @@ impl World {
             return;
         }
         let (transaction, request_hash) = (inquiry.transaction, inquiry.request_hash);
-        self.watch.record_event(&Event::Adopted {
+        self.observer.record_event(&Event::Adopted {
             node: Node::Coordinator(node_index as u8),
             transaction,
             request_hash,

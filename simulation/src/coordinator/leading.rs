@@ -8,9 +8,9 @@ use crate::state::Continuation;
 use crate::world::{Timer, World};
 
 /// Interval of the leader's quorum checks.
-const CHECK: Time = 100 * MS;
+const CHECK_INTERVAL: Time = 100 * MS;
 /// Interval of the sweep for decisions with missing acknowledgements and no active delivery.
-const SWEEP: Time = 2_000 * MS;
+const SWEEP_INTERVAL: Time = 2_000 * MS;
 
 impl World {
     /// Updates a leader's readiness. It becomes ready once it has applied all earlier decisions, and stays ready while a quorum answers.
@@ -27,7 +27,7 @@ impl World {
             let term = node.replica.term;
             self.barrier(node_index, Continuation::Ready { term });
         }
-        self.wait(Node::Coordinator(node_index as u8), CHECK, Timer::Check);
+        self.wait(Node::Coordinator(node_index as u8), CHECK_INTERVAL, Timer::Check);
     }
 
     pub(super) fn ready(&mut self, node_index: usize, term: u64) {
@@ -39,7 +39,7 @@ impl World {
         }
         driver.time.become_leader(term, monotonic);
         let node = Node::Coordinator(node_index as u8);
-        self.watch.record_event(&Event::Ready { node, term });
+        self.observer.record_event(&Event::Ready { node, term });
         self.wait(node, 1, Timer::Tick { term });
         self.sweep(node_index, term);
     }
@@ -53,7 +53,7 @@ impl World {
         }
         let runs = std::mem::take(&mut driver.runs);
         let node = Node::Coordinator(node_index as u8);
-        self.watch.record_event(&Event::Unready { node, why });
+        self.observer.record_event(&Event::Unready { node, why });
         for (caller, _) in runs.into_values().flat_map(|run| run.waiting) {
             self.refuse(node_index, &caller, RefusalReason::Unknown);
         }
@@ -61,7 +61,7 @@ impl World {
 
     /// Resumes decisions that members have yet to acknowledge: those of earlier leaders, and those whose delivery was parked.
     pub(super) fn sweep(&mut self, node_index: usize, term: u64) {
-        let mut pause = SWEEP;
+        let mut pause = SWEEP_INTERVAL;
         let records = self.coordinators[node_index].replica.table.records().iter();
         let open = records.filter(|(_, record)| !record.is_ended());
         let open: Vec<_> = open.map(|(id, record)| (*id, record.clone())).collect();
@@ -71,7 +71,7 @@ impl World {
                 return;
             }
             if driver.completing() >= self.knobs.completing {
-                pause = CHECK;
+                pause = CHECK_INTERVAL;
                 break;
             }
             self.resume(node_index, id, record);

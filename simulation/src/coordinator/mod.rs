@@ -25,7 +25,7 @@ impl World {
     pub(crate) fn crash_coordinator(&mut self, node_index: usize, keep: u64) {
         let Coordinator { replica, driver } = &mut self.coordinators[node_index];
         for run in std::mem::take(driver).runs.values() {
-            self.watch.sometimes(match run.transaction.phase() {
+            self.observer.sometimes(match run.transaction.phase() {
                 TransactionPhase::Preparing { .. } => Sometimes::LeaderCrashedWhileVoting,
                 TransactionPhase::Deciding { .. } => Sometimes::LeaderCrashedWhileDeciding,
                 TransactionPhase::Completing { .. } => Sometimes::LeaderCrashedWhileDelivering,
@@ -33,10 +33,10 @@ impl World {
             });
         }
         if replica.applied > replica.snapshot.index {
-            self.watch.sometimes(Sometimes::EntriesAppliedAgain);
+            self.observer.sometimes(Sometimes::EntriesAppliedAgain);
         }
         let (node, journal_tail, lost) = (Node::Coordinator(node_index as u8), None, replica.crash(keep));
-        self.watch.record_event(&Event::Crashed {
+        self.observer.record_event(&Event::Crashed {
             node,
             journal_tail,
             lost,
@@ -67,8 +67,16 @@ impl World {
 
     pub(crate) fn coordinator_receives(&mut self, node_index: usize, sender: Sender, message: Message) {
         match message {
-            Message::Call { call, ask } => {
-                self.handle_request(node_index, Caller { sender, call, ask }, Freshness::Applied);
+            Message::Call { call, request } => {
+                self.handle_request(
+                    node_index,
+                    Caller {
+                        sender,
+                        call,
+                        request,
+                    },
+                    Freshness::Applied,
+                );
             }
             Message::Replied {
                 transaction,

@@ -65,7 +65,7 @@ impl World {
         freshness: Freshness,
     ) -> Result<RequestStep, RefusalReason> {
         let is_ready = self.coordinators[node_index].driver.ready.is_some();
-        Ok(match &caller.ask {
+        Ok(match &caller.request {
             CoordinatorRequest::Begin => {
                 let time = self.id_clocks(node_index).begin(is_ready);
                 RequestStep::Answer(CoordinatorReply::Begun(time.ok_or(RefusalReason::NoLeader)?))
@@ -101,7 +101,7 @@ impl World {
                     }
                     KeyStep::Bind { binding, starts } => {
                         if self.belongs_to_another(node_index, &key, client.as_ref()) {
-                            self.watch.sometimes(Sometimes::EqualKeyOfAnotherClient);
+                            self.observer.sometimes(Sometimes::EqualKeyOfAnotherClient);
                         }
                         let command = Command::Bind { key, binding };
                         match starts {
@@ -133,7 +133,7 @@ impl World {
         let LogResult::Applied(applied) = result else {
             return self.refuse(node_index, &caller, RefusalReason::Unknown);
         };
-        let next = match (&caller.ask, applied) {
+        let next = match (&caller.request, applied) {
             (
                 CoordinatorRequest::Submit {
                     transaction, request, ..
@@ -172,7 +172,7 @@ impl World {
         freshness: Freshness,
     ) -> Result<RequestStep, RefusalReason> {
         if transaction != binding.transaction {
-            self.watch.sometimes(Sometimes::KeyFoundItsTransaction);
+            self.observer.sometimes(Sometimes::KeyFoundItsTransaction);
         }
         match resolve_key(&self.rules(node_index), binding, transaction, request)? {
             Some(decision) => Ok(RequestStep::decided(transaction, decision)),
@@ -193,7 +193,7 @@ impl World {
         let (transaction, hash) = (request.transaction, request.request_hash);
         match coordinator::commit(&self.rules(node_index), request, freshness)? {
             CommitStep::Answer(decision) => {
-                self.watch.sometimes(Sometimes::DuplicateAnsweredFromTheTable);
+                self.observer.sometimes(Sometimes::DuplicateAnsweredFromTheTable);
                 return Ok(RequestStep::decided(transaction, decision));
             }
             CommitStep::ReadBarrier => return Ok(RequestStep::ReadBarrier),
@@ -203,10 +203,10 @@ impl World {
             return Err(RefusalReason::NoLeader);
         }
         if freshness == Freshness::Confirmed {
-            self.watch.sometimes(Sometimes::UnknownMemberFoundRegistered);
+            self.observer.sometimes(Sometimes::UnknownMemberFoundRegistered);
         }
         if let Some(run) = self.coordinators[node_index].driver.runs.get(&transaction) {
-            self.watch
+            self.observer
                 .sometimes(match run.transaction.request_hash() == hash {
                     true => Sometimes::DuplicateJoinedARun,
                     false => Sometimes::RivalRequestWaited,
@@ -228,6 +228,6 @@ impl World {
     pub(super) fn report_load(&mut self, node_index: usize) {
         let (count, limit) = (self.coordinators[node_index].in_flight(), self.knobs.in_flight);
         let node = Node::Coordinator(node_index as u8);
-        self.watch.record_event(&Event::Load { node, count, limit });
+        self.observer.record_event(&Event::Load { node, count, limit });
     }
 }

@@ -48,7 +48,7 @@ impl World {
         let Ok(known) = replica.table.horizon();
         if let Some(horizon) = driver.time.advance(&clocks, known, window, monotonic) {
             let (time, is_first) = (horizon.time, known.time == Timestamp::default());
-            self.watch.record_event(&Event::TimeRead { time, is_first });
+            self.observer.record_event(&Event::TimeRead { time, is_first });
             let then = Continuation::Advance {
                 proposed_at: monotonic,
             };
@@ -65,7 +65,7 @@ impl World {
         let closed = table.records().range(..horizon.watermark);
         let is_needed = |(_, record): (_, &DecisionRecord)| record.decision.is_commit() && !record.is_ended();
         if closed.clone().any(is_needed) {
-            self.watch.sometimes(Sometimes::CommitKeptBeyondTheWindow);
+            self.observer.sometimes(Sometimes::CommitKeptBeyondTheWindow);
         }
         let transactions: Vec<_> = closed.map(|(id, _)| *id).collect();
         let keys = table.bindings().iter();

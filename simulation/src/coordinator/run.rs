@@ -35,7 +35,7 @@ impl World {
         (transaction, effects): (Transaction, Vec<TransactionEffect>),
     ) {
         let (node, id) = (Node::Coordinator(node_index as u8), transaction.id());
-        self.watch.record_event(&Event::TransactionMoved {
+        self.observer.record_event(&Event::TransactionMoved {
             node,
             transaction: id,
             request_hash: transaction.request_hash(),
@@ -59,7 +59,7 @@ impl World {
         driver.runs.insert(id, run);
         self.report_load(node_index);
         self.wait(node, voting, Timer::Deadline { run: (id, number) });
-        self.carry_out_transaction(node_index, (id, number), effects);
+        self.execute_transaction_effects(node_index, (id, number), effects);
     }
 
     /// Delivers a recorded decision, unless a delivery is active.
@@ -100,7 +100,10 @@ impl World {
         let Some(run) = self.coordinators[node_index].driver.runs.get_mut(&id) else {
             return self.refuse(node_index, &caller, RefusalReason::Unknown);
         };
-        let (number, aborts) = (run.number, matches!(caller.ask, CoordinatorRequest::Abort { .. }));
+        let (number, aborts) = (
+            run.number,
+            matches!(caller.request, CoordinatorRequest::Abort { .. }),
+        );
         run.waiting.push((caller, hash));
         self.answer_run(node_index, id, None);
         if aborts {
@@ -146,7 +149,7 @@ impl World {
         let effects = found.transaction.step(input, now);
         let to = found.transaction.phase();
         if std::mem::discriminant(&from) != std::mem::discriminant(to) {
-            self.watch.record_event(&Event::TransactionMoved {
+            self.observer.record_event(&Event::TransactionMoved {
                 node: Node::Coordinator(node_index as u8),
                 transaction: run.0,
                 request_hash: found.transaction.request_hash(),
@@ -154,11 +157,16 @@ impl World {
                 to,
             });
         }
-        self.carry_out_transaction(node_index, run, effects);
+        self.execute_transaction_effects(node_index, run, effects);
     }
 
     /// Carries out the effects in order. The node may crash after each.
-    fn carry_out_transaction(&mut self, node_index: usize, run: RunId, effects: Vec<TransactionEffect>) {
+    fn execute_transaction_effects(
+        &mut self,
+        node_index: usize,
+        run: RunId,
+        effects: Vec<TransactionEffect>,
+    ) {
         let (node, id) = (Node::Coordinator(node_index as u8), run.0);
         for effect in effects {
             let found = self.coordinators[node_index].driver.run(run);
@@ -193,7 +201,7 @@ impl World {
                     self.propose(node_index, Some(command), Some(Continuation::Run(run)));
                 }
                 TransactionEffect::Ignored(_) => {}
-                TransactionEffect::Alarm(violation) => self.watch.alarm(node, id, &violation),
+                TransactionEffect::Alarm(violation) => self.observer.alarm(node, id, &violation),
             }
             if self.crash_point(node) {
                 return;
@@ -229,7 +237,7 @@ impl World {
                     deadline: Timestamp::default(),
                 }),
                 _ if is_full && call.attempts > 0 => {
-                    self.watch.sometimes(Sometimes::DeliveryParked);
+                    self.observer.sometimes(Sometimes::DeliveryParked);
                     return false;
                 }
                 TransactionEffect::Deliver { decision, .. } if *decision == Decision::Commit => {
@@ -300,7 +308,7 @@ impl World {
     pub(super) fn handle_voting_deadline(&mut self, node_index: usize, run: RunId) {
         let found = self.coordinators[node_index].driver.run(run);
         if found.is_some_and(|run| run.is_preparing()) {
-            self.watch.record_event(&Event::DeadlineFired {
+            self.observer.record_event(&Event::DeadlineFired {
                 node: Node::Coordinator(node_index as u8),
                 transaction: run.0,
                 voting: self.knobs.voting_ms * MS,
@@ -331,7 +339,7 @@ impl World {
                 if is_preparing
                     && other_generation(&node.replica.table, &participant, witness) == Ok(None) =>
             {
-                self.watch.record_event(&Event::VoteReached {
+                self.observer.record_event(&Event::VoteReached {
                     node: Node::Coordinator(node_index as u8),
                     at: member,
                     transaction: id,

@@ -20,7 +20,7 @@ impl fmt::Display for MessageLine<'_> {
         let names = self.names;
         let r = |id: &TransactionId, hash: &RequestHash| names.request(*id, *hash);
         match self.message {
-            Message::Call { ask, .. } => match ask {
+            Message::Call { request, .. } => match request {
                 CoordinatorRequest::Submit {
                     transaction,
                     request,

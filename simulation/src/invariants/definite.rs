@@ -61,10 +61,10 @@ impl Invariant for DefiniteAnswers {
         match event {
             Event::Sent {
                 from,
-                message: Message::Call { ask, .. },
+                message: Message::Call { request, .. },
                 ..
             } => {
-                self.record_call(*from, ask, now);
+                self.record_call(*from, request, now);
                 Ok(())
             }
             Event::Sent {
@@ -134,8 +134,8 @@ impl Invariant for DefiniteAnswers {
 }
 
 impl DefiniteAnswers {
-    fn record_call(&mut self, initiator: Node, ask: &CoordinatorRequest, now: Time) {
-        let (transaction, request_hash, key) = match ask {
+    fn record_call(&mut self, initiator: Node, request: &CoordinatorRequest, now: Time) {
+        let (transaction, request_hash, key) = match request {
             CoordinatorRequest::Submit {
                 transaction,
                 request,

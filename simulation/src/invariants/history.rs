@@ -60,7 +60,7 @@ pub(crate) struct History {
     /// The branches that have aborted since the last crash of their participants.
     aborted: BTreeSet<(u8, TransactionId)>,
     /// The balance change that each request asks of each member.
-    pub(crate) wanted: BTreeMap<(TransactionId, RequestHash), BTreeMap<u8, i64>>,
+    pub(crate) requested_changes: BTreeMap<(TransactionId, RequestHash), BTreeMap<u8, i64>>,
 }
 
 impl History {

@@ -35,10 +35,10 @@ impl Invariant for RegisteredMembers {
                 Ok(())
             }
             Event::Sent {
-                message: Message::Call { call, ask },
+                message: Message::Call { call, request },
                 ..
             } => {
-                let members: Members = ask.members();
+                let members: Members = request.members();
                 if !members.is_subset(&self.registered) {
                     self.early.insert(*call);
                 }

@@ -34,7 +34,7 @@ struct VotingRun {
 #[derive(Clone, Debug)]
 struct ExpiredDeadline {
     request_hash: RequestHash,
-    has_lasted: bool,
+    voting_timeout_elapsed: bool,
     /// The members whose missing votes are excused. The leader kept calling each of them until the deadline.
     excused: BTreeSet<u8>,
 }
@@ -130,7 +130,7 @@ impl Invariant for Takeover {
                 if let Some(run) = self.runs.get(&key) {
                     let late = ExpiredDeadline {
                         request_hash: run.request_hash,
-                        has_lasted: now >= run.since + voting,
+                        voting_timeout_elapsed: now >= run.since + voting,
                         excused: run.excused(key, now, *attempt, &self.missing_votes),
                     };
                     self.late.entry(key).or_default().push(late);
@@ -139,7 +139,7 @@ impl Invariant for Takeover {
             Event::Delivered {
                 message:
                     Message::Call {
-                        ask: CoordinatorRequest::Abort { transaction, .. },
+                        request: CoordinatorRequest::Abort { transaction, .. },
                         ..
                     },
                 ..
@@ -229,6 +229,6 @@ impl ExpiredDeadline {
     /// Whether the voting phase had its full time, and all these members are excused.
     fn justifies_abort(&self, missing: &Members) -> bool {
         let excused = |member| self.excused.contains(&(participant_index(member) as u8));
-        self.has_lasted && !missing.is_empty() && missing.iter().all(excused)
+        self.voting_timeout_elapsed && !missing.is_empty() && missing.iter().all(excused)
     }
 }

@@ -137,14 +137,14 @@ impl Feed {
 
     fn decided(decision: Decision) -> Self {
         let mut feed = Self::default();
-        let ask = CoordinatorRequest::Abort {
+        let request = CoordinatorRequest::Abort {
             transaction: t(5),
             members: Rc::default(),
         };
         let requested = Event::Delivered {
             from: Node::Initiator(0),
             to: C1,
-            message: &Message::Call { call: 0, ask },
+            message: &Message::Call { call: 0, request },
         };
         assert_eq!(feed.see(&requested), None);
         let applied = CommandResult::Decided(record(decision.clone()));
@@ -701,8 +701,8 @@ fn definite() {
 /// An initiator's commit request.
 fn commit_call(initiator: u16, call: u64, transaction: TransactionId) -> (Node, Message) {
     let members = Rc::new(members());
-    let ask = CoordinatorRequest::Commit { transaction, members };
-    (Node::Initiator(initiator), Message::Call { call, ask })
+    let request = CoordinatorRequest::Commit { transaction, members };
+    (Node::Initiator(initiator), Message::Call { call, request })
 }
 
 impl Feed {

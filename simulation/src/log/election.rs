@@ -46,7 +46,7 @@ impl World {
         let replica = &self.coordinators[node_index].replica;
         let leads = matches!(replica.role, Role::Leader(_));
         if !leads && self.now >= replica.election_at {
-            self.stand_for_election(node_index);
+            self.start_election(node_index);
         }
         if self.incarnation(Self::node(node_index)).1 {
             let due = self.coordinators[node_index].replica.election_at;
@@ -55,7 +55,7 @@ impl World {
         }
     }
 
-    pub(crate) fn stand_for_election(&mut self, node_index: usize) {
+    pub(crate) fn start_election(&mut self, node_index: usize) {
         if !self.incarnation(Self::node(node_index)).1 || self.leads(node_index) {
             return;
         }
@@ -84,7 +84,7 @@ impl World {
         if term <= self.coordinators[node_index].replica.term {
             return;
         }
-        self.resign(node_index, "higher term seen");
+        self.step_down(node_index, "higher term seen");
         let replica = &mut self.coordinators[node_index].replica;
         replica.term = term;
         replica.voted_for = None;
@@ -94,19 +94,19 @@ impl World {
     }
 
     /// Ends leadership or candidacy.
-    fn resign(&mut self, node_index: usize, why: &'static str) {
+    fn step_down(&mut self, node_index: usize, why: &'static str) {
         let replica = &mut self.coordinators[node_index].replica;
         let role = std::mem::replace(&mut replica.role, Role::Follower);
         let term = replica.term;
         let Role::Leader(leading) = role else { return };
         let node = Self::node(node_index);
-        self.watch.record_event(&Event::Resigned { node, term });
+        self.observer.record_event(&Event::Resigned { node, term });
         self.clear_readiness(node_index, why);
         for then in leading.waiting.into_values() {
             self.run_continuation(node_index, then, LogResult::Unknown);
         }
         for barrier in leading.barriers {
-            self.watch.sometimes(Sometimes::StaleLeaderFoundOut);
+            self.observer.sometimes(Sometimes::StaleLeaderFoundOut);
             self.run_continuation(node_index, barrier.then, LogResult::Unknown);
         }
     }
@@ -154,13 +154,13 @@ impl World {
         }
         *votes |= 1 << voter;
         if votes.count_ones() as usize > count / 2 {
-            self.lead(node_index);
+            self.become_leader(node_index);
         }
     }
 
-    fn lead(&mut self, node_index: usize) {
+    fn become_leader(&mut self, node_index: usize) {
         let (count, now) = (self.coordinators.len(), self.now);
-        let commits = &self.watch.history.committed_entries;
+        let commits = &self.observer.history.committed_entries;
         let replica = &mut self.coordinators[node_index].replica;
         let last_index = replica.last_index();
         let mut matched = vec![0; count];
@@ -187,7 +187,7 @@ impl World {
             }
         };
         let node = Self::node(node_index);
-        self.watch.record_event(&Event::Elected {
+        self.observer.record_event(&Event::Elected {
             node,
             term,
             last_index,
@@ -196,7 +196,7 @@ impl World {
         // A node that has crashed does not count as a leader.
         let count = self.coordinators.len();
         if (0..count).filter(|node_index| self.leads(*node_index)).count() > 1 {
-            self.watch.sometimes(Sometimes::TwoLeadersAtOnce);
+            self.observer.sometimes(Sometimes::TwoLeadersAtOnce);
         }
         self.propose(node_index, None, None);
         self.wait(node, self.knobs.heartbeat_ms * MS, Timer::Heartbeat { term });

@@ -15,7 +15,7 @@ use crate::state::{Barrier, Continuation, Coordinator, Role};
 use crate::world::{Timer, World};
 
 /// Maximum number of entries in a message.
-const BATCH: usize = 64;
+const MAX_BATCH_ENTRIES: usize = 64;
 
 impl World {
     /// Appends a command to the leader's log, replicates it, and continues with the result. Does nothing on other nodes.
@@ -65,7 +65,7 @@ impl World {
             // Steps of cluster time are so frequent that they would hide a lack of other timeouts.
             if !matches!(then, Continuation::Advance { .. }) {
                 leading.timed_out.insert(index);
-                self.watch.sometimes(Sometimes::ProposalTimedOut);
+                self.observer.sometimes(Sometimes::ProposalTimedOut);
             }
             self.run_continuation(node_index, then, LogResult::Unknown);
         }
@@ -133,14 +133,14 @@ impl World {
             return;
         };
         let (next, round) = (leading.next[other], leading.round);
-        leading.next[other] = (last + 1).min(next + BATCH as u64);
+        leading.next[other] = (last + 1).min(next + MAX_BATCH_ENTRIES as u64);
         let message = match next.checked_sub(1).and_then(|previous| replica.term_at(previous)) {
             Some(previous_term) => LogMessage::Append(Append {
                 term,
                 round,
                 commit,
                 previous: (previous_term, next - 1),
-                entries: replica.entries_from(next, BATCH),
+                entries: replica.entries_from(next, MAX_BATCH_ENTRIES),
             }),
             None => {
                 let snapshot = replica.snapshot.clone();
@@ -277,8 +277,8 @@ impl World {
         replica.commit = replica.commit.max(commit.min(replica.verified));
         if let Some((entries, committed)) = dropped {
             let node = Node::Coordinator(node_index as u8);
-            self.watch.sometimes(Sometimes::ProposalLostWithItsLeader);
-            self.watch.record_event(&Event::Truncated {
+            self.observer.sometimes(Sometimes::ProposalLostWithItsLeader);
+            self.observer.record_event(&Event::Truncated {
                 node,
                 entries,
                 committed,
@@ -334,8 +334,8 @@ impl World {
         if index > replica.snapshot.index && index > replica.commit {
             replica.install(snapshot);
             let node = Node::Coordinator(node_index as u8);
-            self.watch.sometimes(Sometimes::SnapshotInstalled);
-            self.watch.record_event(&Event::Installed { node, index });
+            self.observer.sometimes(Sometimes::SnapshotInstalled);
+            self.observer.record_event(&Event::Installed { node, index });
         } else {
             replica.verified = replica.verified.max(index.min(replica.commit));
         }
@@ -409,7 +409,7 @@ impl World {
         let node = Node::Coordinator(node_index as u8);
         let (incarnation, _) = self.incarnation(node);
         self.coordinators[node_index].replica.apply_scheduled = false;
-        while self.is_running(node, incarnation) && self.watch.broken.is_none() {
+        while self.is_running(node, incarnation) && self.observer.broken.is_none() {
             let replica = &self.coordinators[node_index].replica;
             if replica.applied >= replica.commit {
                 break;
@@ -436,7 +436,7 @@ impl World {
         };
         replica.applied = index;
         let first = self
-            .watch
+            .observer
             .history
             .committed_entries
             .last_key_value()
@@ -456,7 +456,7 @@ impl World {
         };
         let before: Vec<_> = touched.into_iter().filter_map(record).collect();
         let applied = entry.command.as_ref().map(|command| replica.table.apply(command));
-        self.watch.record_event(&Event::Applied {
+        self.observer.record_event(&Event::Applied {
             node,
             index,
             entry: &entry,
@@ -466,7 +466,7 @@ impl World {
             before: before.first().map(|(_, record)| record),
         });
         if first {
-            let commits = &mut self.watch.history.committed_entries;
+            let commits = &mut self.observer.history.committed_entries;
             // The node that applies an entry has reached the term in which the entry was committed, or a later one.
             let term = self.coordinators[node_index].replica.term;
             let last = commits.last_key_value().map_or(0, |(last, _)| *last);
@@ -480,7 +480,7 @@ impl World {
                     .contains_key(transaction)
                 {
                     self.count_forgotten(record);
-                    self.watch.record_event(&Event::Forgotten {
+                    self.observer.record_event(&Event::Forgotten {
                         transaction: *transaction,
                         record,
                     });
@@ -490,7 +490,7 @@ impl World {
         let replica = &mut self.coordinators[node_index].replica;
         if let Role::Leader(leading) = &mut replica.role {
             if leading.timed_out.remove(&index) {
-                self.watch.sometimes(Sometimes::TimedOutProposalApplied);
+                self.observer.sometimes(Sometimes::TimedOutProposalApplied);
             }
             if let (Some(then), Some(applied)) = (leading.waiting.remove(&index), applied) {
                 self.run_continuation(node_index, then, LogResult::Applied(applied));
@@ -504,7 +504,7 @@ impl World {
     }
 
     fn count_forgotten(&mut self, record: &unanimo_core::table::DecisionRecord) {
-        self.watch.sometimes(if record.decision.is_commit() {
+        self.observer.sometimes(if record.decision.is_commit() {
             Sometimes::CommitForgotten
         } else {
             Sometimes::AbortForgotten
@@ -520,31 +520,31 @@ impl World {
         match (&entry.command, applied) {
             (Some(Command::Decide(proposal)), Some(CommandResult::Decided(record))) => match before {
                 None => {
-                    self.watch.sometimes(if record.decision.is_commit() {
+                    self.observer.sometimes(if record.decision.is_commit() {
                         Sometimes::Committed
                     } else {
                         Sometimes::Aborted
                     });
                     if record.request_hash == unanimo_core::RequestHash::NONE {
-                        self.watch.sometimes(Sometimes::AbortRecordedWithoutMembers);
+                        self.observer.sometimes(Sometimes::AbortRecordedWithoutMembers);
                     }
                     if record.decision.is_commit() && record.unacknowledged.is_empty() {
-                        self.watch.sometimes(Sometimes::OnlyRead);
+                        self.observer.sometimes(Sometimes::OnlyRead);
                     }
                 }
                 Some(_) => {
                     // Both proposals come from the same leader, because a new leader applies all earlier decisions before it starts
                     // transactions.
-                    self.watch.sometimes(Sometimes::SecondDecisionFoundTheFirst);
+                    self.observer.sometimes(Sometimes::SecondDecisionFoundTheFirst);
                     if proposal.decision.is_commit() && !record.decision.is_commit() {
-                        self.watch.sometimes(Sometimes::CommitLostItsRace);
+                        self.observer.sometimes(Sometimes::CommitLostItsRace);
                     }
                 }
             },
             (Some(Command::Decide(_)), Some(CommandResult::Superseded { .. })) => {
-                self.watch.sometimes(Sometimes::VotesSuperseded);
+                self.observer.sometimes(Sometimes::VotesSuperseded);
             }
-            (Some(Command::Release { .. }), _) => self.watch.sometimes(Sometimes::KeyReleased),
+            (Some(Command::Release { .. }), _) => self.observer.sometimes(Sometimes::KeyReleased),
             _ => {}
         }
     }

@@ -94,7 +94,7 @@ impl World {
             let left = deadline.since(now).as_micros() as u64;
             self.wait(me, left, Timer::JoinExpires { transaction });
         }
-        self.carry_out_branch(node_index, transaction, effects);
+        self.execute_branch_effects(node_index, transaction, effects);
         let is_up = self.incarnation(me).1;
         let node = &mut self.participants[node_index];
         // This must follow the effects, because it may forget the branch immediately, and the callers need their answers first.
@@ -120,7 +120,7 @@ impl World {
             return;
         }
         let at = node_index as u8;
-        self.watch.record_event(&Event::BranchMoved {
+        self.observer.record_event(&Event::BranchMoved {
             at,
             transaction,
             from,
@@ -136,7 +136,7 @@ impl World {
             (BranchPhase::Unknown, _) => {
                 let (count, limit) = (node.in_flight(), self.knobs.branches_in_flight);
                 let node = Node::Participant(at);
-                self.watch.record_event(&Event::Load { node, count, limit });
+                self.observer.record_event(&Event::Load { node, count, limit });
             }
             _ => {}
         }
@@ -160,7 +160,7 @@ impl World {
         let why = match node.watermark.admit(transaction, input, now, durable) {
             Admission::Acknowledge => {
                 if caller.kind == CallKind::Commit {
-                    self.watch
+                    self.observer
                         .sometimes(Sometimes::LateCommitOfTheForgottenAcknowledged);
                 }
                 return self.reply_to(node_index, transaction, caller, &BranchEffect::Acknowledge);
@@ -178,7 +178,7 @@ impl World {
     pub(super) fn expire_join(&mut self, node_index: usize, transaction: TransactionId) {
         let entry = self.participants[node_index].branches.get(&transaction);
         if entry.is_some_and(|entry| entry.branch.join_deadline().is_some()) {
-            self.watch.sometimes(Sometimes::JoinedWorkExpired);
+            self.observer.sometimes(Sometimes::JoinedWorkExpired);
             self.step_branch(node_index, transaction, BranchInput::DeadlinePassed, None);
         }
     }

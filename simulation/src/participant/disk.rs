@@ -29,7 +29,7 @@ impl World {
             node.forced_upto = position;
         }
         if let Some(record) = node.disks.used.journal.record_at(position) {
-            self.watch.record_event(&Event::Written {
+            self.observer.record_event(&Event::Written {
                 at: node_index as u8,
                 position,
                 record,
@@ -65,11 +65,12 @@ impl World {
         let (before, journal) = (node.durable.state, &mut node.disks.used.journal);
         let from = journal.durable() + 1;
         journal.note_synced(upto);
-        self.watch.record_event(&Event::Synced { at, upto });
+        self.observer.record_event(&Event::Synced { at, upto });
         let records = (from..=upto).filter_map(|position| Some((position, journal.record_at(position)?)));
         for (position, record) in records {
             node.durable.apply(Position(position), record);
-            self.watch.record_event(&Event::OnDisk { at, position, record });
+            self.observer
+                .record_event(&Event::OnDisk { at, position, record });
         }
         if self.crash_point(me) {
             return;

@@ -11,7 +11,12 @@ use crate::state::{BranchCaller, CallKind};
 use crate::world::{Timer, World};
 
 impl World {
-    pub(super) fn carry_out_branch(&mut self, node_index: usize, id: TransactionId, effects: BranchEffects) {
+    pub(super) fn execute_branch_effects(
+        &mut self,
+        node_index: usize,
+        id: TransactionId,
+        effects: BranchEffects,
+    ) {
         let node = Node::Participant(node_index as u8);
         for effect in effects {
             match effect {
@@ -25,7 +30,7 @@ impl World {
                 BranchEffect::RecordUnforced(record) => _ = self.write(node_index, record, false),
                 BranchEffect::Inquire => self.queue_inquiry(node_index, id),
                 BranchEffect::Refuse(ref violation) => {
-                    self.watch.alarm(node, id, violation);
+                    self.observer.alarm(node, id, violation);
                     self.answer(node_index, id, &effect);
                 }
                 BranchEffect::Ignored(_) => {}
@@ -108,7 +113,7 @@ impl World {
     /// Starts a call of the resource manager, which takes simulated time.
     fn start_resource_call(&mut self, node_index: usize, transaction: TransactionId, work: BranchEffect) {
         let (at, what) = (node_index as u8, ResourceCall::of(&work));
-        self.watch.record_event(&Event::WorkBegan {
+        self.observer.record_event(&Event::WorkBegan {
             at,
             transaction,
             what,
@@ -150,7 +155,7 @@ impl World {
             }
         };
         let balance = bank.books.balance;
-        self.watch.record_event(&Event::WorkDone {
+        self.observer.record_event(&Event::WorkDone {
             at: node_index as u8,
             transaction,
             what,
@@ -162,7 +167,7 @@ impl World {
         if !self.crash_point(Node::Participant(node_index as u8)) {
             self.step_branch(node_index, transaction, input, None);
         } else if what == ResourceCall::Commit {
-            self.watch.sometimes(Sometimes::CrashedBetweenEffectAndRecord);
+            self.observer.sometimes(Sometimes::CrashedBetweenEffectAndRecord);
         }
     }
 }

@@ -29,7 +29,7 @@ impl World {
 
     pub(super) fn forget_closed(&mut self, node_index: usize, closed: DurableWatermark) {
         let (at, below) = (node_index as u8, closed.below);
-        self.watch.record_event(&Event::Closed { at, below });
+        self.observer.record_event(&Event::Closed { at, below });
         let node = &mut self.participants[node_index];
         node.branches
             .retain(|id, entry| *id >= below || !entry.branch.is_finished());

@@ -44,7 +44,7 @@ impl World {
     }
 
     /// Calls the next coordinator. Returns the number of the call.
-    fn call_coordinator(&mut self, node_index: usize, ask: CoordinatorRequest) -> u64 {
+    fn call_coordinator(&mut self, node_index: usize, request: CoordinatorRequest) -> u64 {
         let node = &mut self.participants[node_index];
         node.coordinator = (node.coordinator + 1) % self.coordinators.len() as u8;
         let to = Node::Coordinator(node.coordinator);
@@ -53,7 +53,7 @@ impl World {
         self.send(
             Node::Participant(node_index as u8),
             to,
-            Message::Call { call, ask },
+            Message::Call { call, request },
         );
         call
     }

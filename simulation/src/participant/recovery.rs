@@ -22,10 +22,10 @@ impl World {
     pub(crate) fn crash_participant(&mut self, node_index: usize, keep: u64) {
         let node = &mut self.participants[node_index];
         if !node.is_serving {
-            self.watch.sometimes(Sometimes::CrashedInRecovery);
+            self.observer.sometimes(Sometimes::CrashedInRecovery);
         }
         for entry in node.branches.values() {
-            self.watch.sometimes(match entry.branch.phase() {
+            self.observer.sometimes(match entry.branch.phase() {
                 BranchPhase::Prepared(_) => Sometimes::CrashedBetweenVoteAndDecision,
                 BranchPhase::Promising(_) => Sometimes::CrashedBeforeThePromiseWasOnDisk,
                 BranchPhase::Joined { .. } => Sometimes::JoinedWorkLostInACrash,
@@ -39,7 +39,7 @@ impl World {
         let journal_tail = Some(disk.journal.crash(keep));
         disk.bank.crash();
         let (node, lost) = (Node::Participant(node_index as u8), 0);
-        self.watch.record_event(&Event::Crashed {
+        self.observer.record_event(&Event::Crashed {
             node,
             journal_tail,
             lost,
@@ -52,7 +52,8 @@ impl World {
         let at = node_index as u8;
         let records = self.participants[node_index].disks.used.journal.records();
         for (Position(position), record) in records.filter(|(position, _)| position.0 >= from) {
-            self.watch.record_event(&Event::OnDisk { at, position, record });
+            self.observer
+                .record_event(&Event::OnDisk { at, position, record });
         }
     }
 
@@ -70,7 +71,8 @@ impl World {
         let (at, disk) = (node_index as u8, &self.participants[node_index].disks.used);
         let end = if old { disk.journal.end() } else { 0 };
         let node = Node::Participant(at);
-        self.watch.record_event(&Event::DiskReplaced { node, end, old });
+        self.observer
+            .record_event(&Event::DiskReplaced { node, end, old });
         self.report_records_on_disk(node_index, 0);
     }
 
@@ -87,7 +89,7 @@ impl World {
         for (position, record) in journal.records() {
             node.durable.apply(position, record);
             if let Err(contradiction) = recovery.apply(position, record.clone()) {
-                return self.watch.alarm(me, contradiction.transaction, &contradiction);
+                return self.observer.alarm(me, contradiction.transaction, &contradiction);
             }
         }
         let state = node.durable.state;
@@ -109,7 +111,7 @@ impl World {
             // Restores the holds of prepared branches before any traffic (R3).
             if let Some(redo) = recovered.redo_to_restore() {
                 bank.restore(transaction, redo);
-                self.watch.record_event(&Event::Restored { at, transaction });
+                self.observer.record_event(&Event::Restored { at, transaction });
             }
             let promised_at = recovered.branch.in_doubt().map(|promise| {
                 node.in_doubt
@@ -146,7 +148,7 @@ impl World {
                 entry.branch.in_doubt().is_some() && !holds.contains_key(id)
             };
             let without_hold = node.branches.iter().find(lacks_hold).map(|(id, _)| *id);
-            self.watch.record_event(&Event::Serving {
+            self.observer.record_event(&Event::Serving {
                 at,
                 generation,
                 without_hold,
@@ -157,7 +159,7 @@ impl World {
         if !node.is_registered && state.registration.position().is_none() {
             node.is_registered = true;
             node.disks.forget_newest();
-            self.watch.record_event(&Event::Registered { at, generation });
+            self.observer.record_event(&Event::Registered { at, generation });
         }
         if let Some(closed) = state.closed.filter(|closed| before.closed != Some(*closed)) {
             self.forget_closed(node_index, closed);
@@ -196,8 +198,8 @@ impl World {
         }
         // The participant runs from an old copy of its data, and stops. An operator restores the newest disk.
         let why = "its data is an old copy";
-        self.watch.sometimes(Sometimes::OldCopyRefused);
-        self.watch.record_event(&Event::Stopped { node: me, why });
+        self.observer.sometimes(Sometimes::OldCopyRefused);
+        self.observer.record_event(&Event::Stopped { node: me, why });
         self.crash(me, 100, 1000);
         if self.participants[node_index].disks.restore_newest() {
             self.report_disk_replaced(node_index, false);

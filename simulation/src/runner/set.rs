@@ -9,9 +9,9 @@ use std::time::Instant;
 use serde_json::json;
 
 use crate::counters::{Counters, FaultCounter, Sometimes};
+use crate::observer::BrokenInvariant;
 use crate::run::{Outcome, TranscriptFormat, run};
 use crate::schedule::draw;
-use crate::watch::BrokenInvariant;
 
 /// Minimum number of runs for which a counter at zero is an error.
 const MIN_RUNS_FOR_COVERAGE: u64 = 1000;
@@ -54,7 +54,7 @@ impl Report {
         }
     }
 
-    fn join(&mut self, other: Self) {
+    fn merge(&mut self, other: Self) {
         self.seeds += other.seeds;
         self.simulated_us += other.simulated_us;
         self.transactions += other.transactions;
@@ -158,8 +158,8 @@ pub fn simulate(seeds: std::ops::Range<u64>, jobs: usize, hashes: bool, stop_at_
             report.add(seed, outcome, hashes);
         }
         match total.lock() {
-            Ok(mut total) => total.join(report),
-            Err(poisoned) => poisoned.into_inner().join(report),
+            Ok(mut total) => total.merge(report),
+            Err(poisoned) => poisoned.into_inner().merge(report),
         }
     };
     let jobs = jobs.max(1);

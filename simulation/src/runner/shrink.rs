@@ -7,9 +7,9 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use crate::observer::BrokenInvariant;
 use crate::run::{Outcome, TranscriptFormat, run};
 use crate::schedule::{Fates, Knobs, Schedule};
-use crate::watch::BrokenInvariant;
 
 /// Maximum number of runs. The result is small enough to read by then.
 const MAX_RUNS: u32 = 4_000;

@@ -118,13 +118,13 @@ fn draw_transaction(
     let timeout_ms = *rng.pick(&[500, 3_000, 10_000]);
     let moves = draw_moves(knobs.participants, rng);
     let members: Vec<u8> = moves.iter().map(|(member, _)| *member).collect();
-    let mut add = |rng: &mut Rng, at_ms: u64, transaction: u32, want: RequestKind| {
+    let mut add = |rng: &mut Rng, at_ms: u64, transaction: u32, kind: RequestKind| {
         works.push(Work {
             at_ms,
             transaction,
             node: node(rng),
             timeout_ms,
-            want,
+            kind,
         });
     };
     if rng.permille(interactive) {
@@ -178,11 +178,11 @@ fn draw_transaction(
             caller: KeyUser::Other,
         });
         for _ in 0..2 {
-            let want = RequestKind::Submit {
+            let kind = RequestKind::Submit {
                 moves: moves.clone(),
                 key,
             };
-            add(&mut rng, at_ms, number + 30_000, want);
+            add(&mut rng, at_ms, number + 30_000, kind);
         }
     }
     // Submits another request under the same id or key.
@@ -198,10 +198,10 @@ fn draw_transaction(
             caller: KeyUser::PlainText,
         });
         let others = draw_moves(knobs.participants, rng);
-        let want = |moves, key| RequestKind::Submit { moves, key };
-        add(rng, at_ms, number + 20_000, want(others, taken));
+        let kind = |moves, key| RequestKind::Submit { moves, key };
+        add(rng, at_ms, number + 20_000, kind(others, taken));
         let later = at_ms + *rng.pick(&[30, 1_000, 4_000, 9_000]);
-        add(rng, later, number, want(moves.clone(), taken));
+        add(rng, later, number, kind(moves.clone(), taken));
     }
     if rng.permille(60) {
         let later = at_ms + *rng.pick(&[0, 5, 100, 2_000]);

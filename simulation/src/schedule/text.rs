@@ -104,10 +104,10 @@ fn work_line(work: &Work) -> String {
         transaction,
         node,
         timeout_ms,
-        want,
+        kind,
     } = work;
     let head = format!("{at_ms} t{transaction} {} {timeout_ms}", Node::Coordinator(*node));
-    match want {
+    match kind {
         RequestKind::Submit { moves, key: None } => format!("{head} submit{}", moves_line(moves)),
         RequestKind::Submit {
             moves,
@@ -137,7 +137,7 @@ fn read_work(words: &[&str]) -> Option<Work> {
     let Node::Coordinator(node) = node.parse().ok()? else {
         return None;
     };
-    let want = match *what {
+    let kind = match *what {
         "submit" => RequestKind::Submit {
             moves: read_request(rest)?,
             key: None,
@@ -161,7 +161,7 @@ fn read_work(words: &[&str]) -> Option<Work> {
         transaction: transaction.strip_prefix('t')?.parse().ok()?,
         node,
         timeout_ms: timeout.parse().ok()?,
-        want,
+        kind,
     })
 }
 

@@ -62,12 +62,12 @@ pub(crate) struct Work {
     pub(crate) node: u8,
     /// Its timeout, in milliseconds.
     pub(crate) timeout_ms: u64,
-    pub(crate) want: RequestKind,
+    pub(crate) kind: RequestKind,
 }
 
 impl Work {
     pub(crate) fn members(&self) -> usize {
-        match &self.want {
+        match &self.kind {
             RequestKind::Submit { moves, .. } | RequestKind::Interactive { moves, .. } => {
                 let participants: std::collections::BTreeSet<u8> =
                     moves.iter().map(|(member, _)| *member).collect();

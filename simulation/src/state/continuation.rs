@@ -15,7 +15,7 @@ pub(crate) type RunId = (TransactionId, u64);
 pub(crate) struct Caller {
     pub(crate) sender: Sender,
     pub(crate) call: u64,
-    pub(crate) ask: CoordinatorRequest,
+    pub(crate) request: CoordinatorRequest,
 }
 
 /// The continuation of a proposal or a read barrier.

@@ -29,7 +29,7 @@ pub(crate) struct Initiator {
     pub(crate) call: u64,
     pub(crate) node: u8,
     pub(crate) deadline: Time,
-    pub(crate) pause: Time,
+    pub(crate) backoff: Time,
     pub(crate) since: Time,
     /// The earlier call that may have started the transaction.
     pub(crate) earlier: EarlierCall,
@@ -52,7 +52,7 @@ impl Initiator {
             call: 0,
             node: work.node,
             deadline: 0,
-            pause: Self::INITIAL_BACKOFF,
+            backoff: Self::INITIAL_BACKOFF,
             since: 0,
             earlier: EarlierCall::None,
             may_have_started: false,

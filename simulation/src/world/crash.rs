@@ -64,7 +64,7 @@ impl World {
         let ScheduledCrash { down_ms, keep, .. } = *armed;
         host.armed = None;
         if self.incarnation(node).1 {
-            self.watch.fault(FaultCounter::CrashAtAStep);
+            self.observer.fault(FaultCounter::CrashAtAStep);
             self.crash(node, down_ms, keep);
         }
         true
@@ -76,7 +76,7 @@ impl World {
         if !is_up {
             return;
         }
-        self.watch.fault(FaultCounter::Crashes);
+        self.observer.fault(FaultCounter::Crashes);
         if let Some(host) = self.hosts.get_mut(&node) {
             host.is_up = false;
         }
@@ -95,11 +95,11 @@ impl World {
         let Some(down_ms) = host.and_then(|host| host.next_sync_fails.take()) else {
             return false;
         };
-        self.watch.fault(FaultCounter::FailedSync);
-        self.watch.record_event(&Event::SyncFailed { node });
-        self.watch.sometimes(Sometimes::DiskFailedAndNodeStopped);
+        self.observer.fault(FaultCounter::FailedSync);
+        self.observer.record_event(&Event::SyncFailed { node });
+        self.observer.sometimes(Sometimes::DiskFailedAndNodeStopped);
         let why = "its disk has failed";
-        self.watch.record_event(&Event::Stopped { node, why });
+        self.observer.record_event(&Event::Stopped { node, why });
         self.crash(node, down_ms, 0);
         true
     }
@@ -119,7 +119,7 @@ impl World {
         Registration { addresses, witness }
     }
 
-    pub(super) fn start_again(&mut self, node: Node, incarnation: u32) {
+    pub(super) fn start_node(&mut self, node: Node, incarnation: u32) {
         let host = self.hosts.get_mut(&node);
         let Some(host) = host.filter(|host| host.incarnation == incarnation && !host.is_up) else {
             return;
@@ -127,7 +127,7 @@ impl World {
         host.incarnation += 1;
         host.is_up = true;
         let incarnation = host.incarnation;
-        self.watch.record_event(&Event::Started { node, incarnation });
+        self.observer.record_event(&Event::Started { node, incarnation });
         match node {
             Node::Coordinator(index) => self.watch_for_leader(usize::from(index)),
             Node::Participant(index) => self.start_participant(usize::from(index)),

@@ -52,9 +52,9 @@ impl World {
             return;
         }
         if self.has_immediate_effect(&fault_kind) {
-            self.watch.fault(fault_kind.kind());
+            self.observer.fault(fault_kind.kind());
         }
-        self.watch.record_event(&Event::FaultInjected(&fault_kind));
+        self.observer.record_event(&Event::FaultInjected(&fault_kind));
         match fault_kind {
             FaultKind::Crash {
                 node,
@@ -105,7 +105,7 @@ impl World {
             FaultKind::Restart { node, down_ms } => self.crash(node, down_ms, 1000),
             FaultKind::Elect { node } => {
                 if let Node::Coordinator(index) = node {
-                    self.stand_for_election(usize::from(index));
+                    self.start_election(usize::from(index));
                 }
             }
         }
@@ -158,12 +158,12 @@ impl World {
                 node
             }
         };
-        self.watch.record_event(&Event::FaultEnded(node));
+        self.observer.record_event(&Event::FaultEnded(node));
     }
 
     /// Ends all faults, and restarts nodes that are down.
     pub(super) fn stop_faults(&mut self) {
-        self.watch.record_event(&Event::FaultsStopped);
+        self.observer.record_event(&Event::FaultsStopped);
         self.is_faulty = false;
         self.cuts.clear();
         self.isolated.clear();
@@ -178,7 +178,7 @@ impl World {
             }
         }
         for node in self.nodes() {
-            self.start_again(node, self.incarnation(node).0);
+            self.start_node(node, self.incarnation(node).0);
         }
         self.begin_healing();
     }
@@ -189,15 +189,15 @@ mod tests {
     use std::rc::Rc;
 
     use super::*;
+    use crate::observer::Transcript;
     use crate::script;
-    use crate::watch::Transcript;
 
     fn faults_of(script: &str) -> BTreeMap<&'static str, u64> {
         let schedule = script::read(script).unwrap();
         let mut world = World::new(Rc::new(schedule), Transcript::Nothing);
         world.run();
-        assert_eq!(world.watch.broken, None);
-        let mut faults = world.watch.faults.list();
+        assert_eq!(world.observer.broken, None);
+        let mut faults = world.observer.faults.list();
         faults.retain(|_, count| *count > 0);
         faults
     }

@@ -17,7 +17,7 @@ use crate::state::{Coordinator, Initiator};
 const POLL_INTERVAL: Time = 250 * MS;
 /// The time limit for the old transactions to finish. It covers the longest timeout of an initiator, plus the time for cluster time to
 /// catch up with an id that is ahead of it, because no leader takes over such a transaction before then.
-const BOUND: Time = 150_000 * MS;
+const OLD_TRANSACTION_LIMIT: Time = 150_000 * MS;
 /// The additional time limit for new transactions. In a slow cluster with a short voting phase, the first attempts may abort.
 const NEW_TRANSACTION_LIMIT: Time = 60_000 * MS;
 
@@ -32,7 +32,7 @@ pub(super) struct HealingProgress {
 
 impl World {
     pub(super) fn begin_healing(&mut self) {
-        self.healing.due = self.now + BOUND;
+        self.healing.due = self.now + OLD_TRANSACTION_LIMIT;
         self.healing.old = self.initiators.len();
         self.queue
             .put(self.now + POLL_INTERVAL, ScheduledEvent::PollHealing);
@@ -40,7 +40,7 @@ impl World {
 
     pub(super) fn poll_healing(&mut self) {
         let Some(what) = self.unfinished().or_else(|| self.start_next_final_step()) else {
-            self.watch.record_event(&Event::Quiescent);
+            self.observer.record_event(&Event::Quiescent);
             self.check_final_state();
             self.is_over = true;
             return;
@@ -56,7 +56,7 @@ impl World {
             true => format!("nothing new commits: {what}"),
             false => what,
         };
-        self.watch.record_event(&Event::Stuck { what });
+        self.observer.record_event(&Event::Stuck { what });
     }
 
     /// Called when no activity is left. Starts the next step of the final phase, and describes what that step waits for. Returns `None` if
@@ -75,8 +75,8 @@ impl World {
                 self.healing.due = self.now + NEW_TRANSACTION_LIMIT;
             }
             self.correct_lagging_clocks();
-            for want in new {
-                self.begin_new(want);
+            for kind in new {
+                self.begin_new(kind);
             }
             return Some("the last attempt was aborted or refused".to_owned());
         }
@@ -97,15 +97,15 @@ impl World {
             key: None,
         };
         let interactive = RequestKind::Interactive { moves, aborts: false };
-        let has_committed = |want: &RequestKind| {
+        let has_committed = |kind: &RequestKind| {
             let mut new = self.healing.old..self.initiators.len();
             new.any(|index| {
-                self.schedule.works[index].want == *want && self.initiators[index].has_committed()
+                self.schedule.works[index].kind == *kind && self.initiators[index].has_committed()
             })
         };
-        let mut wants = vec![submitted, interactive];
-        wants.retain(|want| !has_committed(want));
-        wants
+        let mut kinds = vec![submitted, interactive];
+        kinds.retain(|kind| !has_committed(kind));
+        kinds
     }
 
     /// Corrects clocks that are days behind, as an operator would: a participant with such a clock refuses all new transactions, because
@@ -129,7 +129,7 @@ impl World {
 
     /// Starts a transaction outside of the schedule. The timestamp in its id follows cluster time, which may differ from
     /// simulated time.
-    fn begin_new(&mut self, want: RequestKind) {
+    fn begin_new(&mut self, kind: RequestKind) {
         let node = self.leader();
         let schedule = Rc::make_mut(&mut self.schedule);
         let is_free = |number: &u32| schedule.works.iter().all(|work| work.transaction != *number);
@@ -139,10 +139,10 @@ impl World {
             transaction,
             node: node as u8,
             timeout_ms: 10_000,
-            want,
+            kind,
         };
         self.initiators.push(Initiator::new(&work));
-        let is_submitted = matches!(work.want, RequestKind::Submit { .. });
+        let is_submitted = matches!(work.kind, RequestKind::Submit { .. });
         schedule.works.push(work);
         if is_submitted {
             self.name_transaction(transaction, self.id_clocks(node).timestamp());
@@ -185,12 +185,15 @@ impl World {
         for (id, entry) in &participant.branches {
             let phase = entry.branch.phase();
             if !matches!(phase, BranchPhase::Unknown | BranchPhase::Finished(_)) {
-                let number = self.watch.names.number(*id);
+                let number = self.observer.names.number(*id);
                 return Some(format!("t{number} is {phase}"));
             }
         }
         if let Some(id) = participant.disks.used.bank.holds().keys().next() {
-            return Some(format!("holds something for t{}", self.watch.names.number(*id)));
+            return Some(format!(
+                "holds something for t{}",
+                self.observer.names.number(*id)
+            ));
         }
         None
     }
@@ -202,7 +205,10 @@ impl World {
         };
         for (id, record) in leader.replica.table.records() {
             if !record.is_ended() {
-                return Some(format!("t{} is not acknowledged", self.watch.names.number(*id)));
+                return Some(format!(
+                    "t{} is not acknowledged",
+                    self.observer.names.number(*id)
+                ));
             }
         }
         for (index, node) in self.coordinators.iter().enumerate() {
@@ -210,7 +216,7 @@ impl World {
             for (id, run) in &node.driver.runs {
                 let phase = run.transaction.phase();
                 if !matches!(phase, TransactionPhase::Ended { .. }) {
-                    let number = self.watch.names.number(*id);
+                    let number = self.observer.names.number(*id);
                     return Some(format!("{me} t{number} is {phase}"));
                 }
             }
@@ -223,14 +229,21 @@ impl World {
         for index in 0..self.participants.len() {
             let at = index as u8;
             let mut expected = self.knobs.balance as i64;
-            for (id, decided) in &self.watch.history.decided {
+            for (id, decided) in &self.observer.history.decided {
                 if decided.record.decision.is_commit() {
-                    let wanted = self.watch.history.wanted.get(&(*id, decided.record.request_hash));
-                    expected += wanted.and_then(|wanted| wanted.get(&at)).copied().unwrap_or(0);
+                    let requested_changes = self
+                        .observer
+                        .history
+                        .requested_changes
+                        .get(&(*id, decided.record.request_hash));
+                    expected += requested_changes
+                        .and_then(|requested_changes| requested_changes.get(&at))
+                        .copied()
+                        .unwrap_or(0);
                 }
             }
             let balance = self.participants[index].disks.used.bank.books.balance;
-            self.watch.record_event(&Event::Settled {
+            self.observer.record_event(&Event::Settled {
                 at,
                 balance,
                 expected,
@@ -240,7 +253,7 @@ impl World {
         let differs = |node: &Coordinator| node.replica.table != *table;
         if let Some(index) = self.coordinators.iter().position(differs) {
             let node = Node::Coordinator(index as u8);
-            self.watch.record_event(&Event::TableDiverged { node });
+            self.observer.record_event(&Event::TableDiverged { node });
         }
     }
 }
@@ -248,15 +261,15 @@ impl World {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::observer::Transcript;
     use crate::schedule::draw;
-    use crate::watch::Transcript;
 
     #[test]
     fn replicas_catch_up_and_are_compared_at_the_end_of_a_run() {
         for seed in 1..20 {
             let mut world = World::new(Rc::new(draw(seed)), Transcript::Nothing);
             world.run();
-            assert_eq!(world.watch.broken, None, "seed {seed}");
+            assert_eq!(world.observer.broken, None, "seed {seed}");
             let end = world.coordinators[0].replica.last_index();
             for node in &world.coordinators {
                 assert_eq!(node.replica.applied, end, "seed {seed}");
@@ -264,7 +277,7 @@ mod tests {
             let last = world.coordinators.len() - 1;
             world.coordinators[last].replica.table = unanimo_core::table::DecisionTable::new();
             world.check_final_state();
-            assert_eq!(world.watch.broken.unwrap().invariant, "R1, R2: the log");
+            assert_eq!(world.observer.broken.unwrap().invariant, "R1, R2: the log");
         }
     }
 }

@@ -14,10 +14,10 @@ use std::time::Duration;
 use unanimo_core::{ClusterId, Members, Operation, ParticipantId, Request, Timestamp, TransactionId};
 
 use crate::node::{Node, participant_id};
+use crate::observer::{Observer, Transcript};
 use crate::rng::Rng;
 use crate::schedule::{Fate, Knobs, MS, MessageKey, Move, Schedule, Time};
 use crate::state::{Coordinator, Disks, Initiator, Participant};
-use crate::watch::{Observer, Transcript};
 
 pub(crate) use clock::{Clock, EPOCH_MS};
 pub(crate) use crash::Host;
@@ -37,7 +37,7 @@ pub(crate) struct World {
     pub(crate) coordinators: Vec<Coordinator>,
     pub(crate) participants: Vec<Participant>,
     pub(crate) initiators: Vec<Initiator>,
-    pub(crate) watch: Observer,
+    pub(crate) observer: Observer,
     /// Whether faults are active.
     pub(crate) is_faulty: bool,
     /// Whether leaders still record cluster time. They stop at the end of a run, so that the log quiesces and the replicas' tables can be
@@ -96,7 +96,7 @@ impl World {
             coordinators,
             participants,
             initiators,
-            watch: Observer::new(transcript),
+            observer: Observer::new(transcript),
             is_faulty: true,
             is_time_recorded: true,
             is_over: false,
@@ -112,7 +112,7 @@ impl World {
             knobs,
             schedule,
         };
-        world.watch.history.window = window;
+        world.observer.history.window = window;
         world.name_transactions();
         world.begin();
         world
@@ -122,8 +122,8 @@ impl World {
     fn name_transactions(&mut self) {
         let schedule = Rc::clone(&self.schedule);
         for work in &schedule.works {
-            let interactive = matches!(work.want, crate::schedule::RequestKind::Interactive { .. });
-            if interactive || self.watch.names.id(work.transaction).is_some() {
+            let interactive = matches!(work.kind, crate::schedule::RequestKind::Interactive { .. });
+            if interactive || self.observer.names.id(work.transaction).is_some() {
                 continue;
             }
             let mut rng = Rng::of(schedule.seed, "id", u64::from(work.transaction));
@@ -133,21 +133,21 @@ impl World {
                 at_ms = if rng.permille(500) { at_ms + by } else { at_ms - by };
             }
             let id = rng.transaction_id(Timestamp::from_unix_ms(at_ms));
-            self.watch.names.learn(work.transaction, id);
+            self.observer.names.learn(work.transaction, id);
         }
     }
 
     /// Generates an id with the timestamp `at` for the transaction.
     pub(crate) fn name_transaction(&mut self, transaction: u32, at: Timestamp) -> TransactionId {
         let id = Rng::of(self.schedule.seed, "id", u64::from(transaction)).transaction_id(at);
-        self.watch.names.learn(transaction, id);
+        self.observer.names.learn(transaction, id);
         id
     }
 
     fn begin(&mut self) {
         let schedule = Rc::clone(&self.schedule);
         for node in self.nodes() {
-            self.start_again(node, 0);
+            self.start_node(node, 0);
         }
         for (index, work) in schedule.works.iter().enumerate() {
             self.queue.put(work.at_ms * MS, ScheduledEvent::Work(index));
@@ -161,12 +161,12 @@ impl World {
 
     /// Processes events until everything has finished or a rule is violated.
     pub(crate) fn run(&mut self) {
-        while !self.is_over && self.watch.broken.is_none() {
+        while !self.is_over && self.observer.broken.is_none() {
             let Some((at, event)) = self.queue.next() else {
                 return;
             };
             self.now = at;
-            self.watch.now = at;
+            self.observer.now = at;
             self.events += 1;
             self.dispatch(event);
         }
@@ -188,7 +188,7 @@ impl World {
             ScheduledEvent::Work(index) if self.is_faulty => self.begin_work(index),
             // No new transactions, so that everything can finish.
             ScheduledEvent::Work(_) => {}
-            ScheduledEvent::Start { node, incarnation } => self.start_again(node, incarnation),
+            ScheduledEvent::Start { node, incarnation } => self.start_node(node, incarnation),
             ScheduledEvent::FaultEnded { repair } => self.end_fault(repair),
             ScheduledEvent::FaultsStop => self.stop_faults(),
             ScheduledEvent::PollHealing => self.poll_healing(),

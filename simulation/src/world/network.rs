@@ -23,7 +23,7 @@ impl World {
         if !is_up {
             return;
         }
-        self.watch.record_event(&Event::Sent {
+        self.observer.record_event(&Event::Sent {
             from,
             to,
             message: &message,
@@ -34,7 +34,7 @@ impl World {
             !(comes_again && message.is_sent_once())
         });
         if self.is_cut(from, to) {
-            self.watch.fault(FaultCounter::MessagesCutOff);
+            self.observer.fault(FaultCounter::MessagesCutOff);
             return;
         }
         let slowness = self.slowness(from).max(self.slowness(to));
@@ -63,7 +63,7 @@ impl World {
 
     fn note_fate(&mut self, key: MessageKey, fate: Fate) {
         self.fates.push((key, fate));
-        self.watch.fault(match fate {
+        self.observer.fault(match fate {
             Fate::Lost => FaultCounter::MessagesLost,
             Fate::Repeated { .. } => FaultCounter::MessagesRepeated,
             Fate::Replayed { .. } => FaultCounter::MessagesReplayedLate,
@@ -78,7 +78,7 @@ impl World {
                 nth,
             } = key;
             let key = format!("{from} → {to} {} t{transaction} #{nth}", kind_name(kind));
-            self.watch.record_event(&Event::FateApplied { key, fate });
+            self.observer.record_event(&Event::FateApplied { key, fate });
         }
     }
 
@@ -89,7 +89,9 @@ impl World {
 
     fn next_message_key(&mut self, from: Node, to: Node, message: &Message) -> MessageKey {
         let kind = message.kind();
-        let transaction = message.transaction().map_or(0, |id| self.watch.names.number(id));
+        let transaction = message
+            .transaction()
+            .map_or(0, |id| self.observer.names.number(id));
         let count = self.sent.entry((from, to, kind, transaction)).or_default();
         let nth = *count;
         *count += 1;
@@ -150,7 +152,7 @@ impl World {
         };
         if let Some(why) = why {
             let message = &message;
-            return self.watch.record_event(&Event::Dropped {
+            return self.observer.record_event(&Event::Dropped {
                 from,
                 to,
                 message,
@@ -159,13 +161,13 @@ impl World {
         }
         // The sender has restarted and lost its state.
         if incarnation.is_none() && self.incarnation(from).0 > sender {
-            self.watch.sometimes(Sometimes::MessageOutlivedItsSender);
+            self.observer.sometimes(Sometimes::MessageOutlivedItsSender);
         }
         if incarnation.is_none() && current > receiver {
-            self.watch
+            self.observer
                 .sometimes(Sometimes::LateMessageReachedALaterIncarnation);
         }
-        self.watch.record_event(&Event::Delivered {
+        self.observer.record_event(&Event::Delivered {
             from,
             to,
             message: &message,
