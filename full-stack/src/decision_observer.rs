@@ -62,7 +62,7 @@ impl DecisionObserver {
         if decision.as_ref().map(Decision::is_commit) != Some(commit) {
             let word = if commit { "Commit" } else { "Abort" };
             let what = format!("{host} received {word} for {transaction}, but the decision is {decision:?}");
-            self.notes.violate("received_before_decided", what);
+            self.notes.record_violation("received_before_decided", what);
         }
         let durable = self
             .logs
@@ -74,7 +74,7 @@ impl DecisionObserver {
             let what = format!(
                 "{host} received the outcome of {transaction}, which is on the disks of {durable} of {nodes} nodes"
             );
-            self.notes.violate("received_before_durable", what);
+            self.notes.record_violation("received_before_durable", what);
         }
     }
 
@@ -87,7 +87,7 @@ impl DecisionObserver {
         };
         for name in writers.iter().filter(|name| !has_promised(name)) {
             let what = format!("{transaction} is committed without a durable Prepared record at {name}");
-            self.notes.violate("committed_before_promised", what);
+            self.notes.record_violation("committed_before_promised", what);
         }
     }
 
@@ -106,7 +106,7 @@ impl DecisionObserver {
         if known != decision {
             let what =
                 format!("conflicting decisions for {transaction}: {decision:?} at {node}, {known:?} earlier");
-            self.notes.violate("two_decisions", what);
+            self.notes.record_violation("two_decisions", what);
         }
         Ok(())
     }
@@ -151,7 +151,9 @@ impl Table for WatchedTable {
                 continue;
             };
             if let Err(error) = self.decided.apply(&self.node, key, value) {
-                self.decided.notes.violate("unreadable", error.to_string());
+                self.decided
+                    .notes
+                    .record_violation("unreadable", error.to_string());
             }
         }
         self.table.apply(batch)

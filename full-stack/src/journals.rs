@@ -39,13 +39,13 @@ impl Promises {
                 let payload = bytes.get(from..from + frame.length as usize);
                 let (_, record) =
                     decode_participant_record(payload.ok_or("a record extends beyond the end of its file")?)?;
-                found.take(record);
+                found.apply(record);
             }
         }
         Ok(found)
     }
 
-    fn take(&mut self, record: Record) {
+    fn apply(&mut self, record: Record) {
         match record {
             Record::Started { generation, .. } => self.starts.push(generation.starts()),
             Record::Prepared(transaction, prepared) => {

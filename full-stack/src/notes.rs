@@ -73,7 +73,7 @@ impl Notes {
     }
 
     /// Adds data to the trace's hash only.
-    pub(crate) fn absorb(&self, bytes: &[u8]) {
+    pub(crate) fn add_to_hash(&self, bytes: &[u8]) {
         self.lock().hash.update(bytes);
     }
 
@@ -85,7 +85,7 @@ impl Notes {
         *self.lock().counters.entry(what).or_default() += by;
     }
 
-    pub(crate) fn violate(&self, kind: &str, what: impl Into<String>) {
+    pub(crate) fn record_violation(&self, kind: &str, what: impl Into<String>) {
         let what = what.into();
         // Printed immediately, because the process may not reach its report.
         let _ = writeln!(io::stderr(), "{kind}: {what}");

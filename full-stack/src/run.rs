@@ -30,14 +30,14 @@ use crate::run_checker::{OpenItems, RunChecker};
 /// timeout. Most runs need far less.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Delay before a supervisor restarts a process that exited.
-const RESTART_AFTER: Duration = Duration::from_millis(300);
+const RESTART_DELAY: Duration = Duration::from_millis(300);
 /// Time limit for a process to exit after a storage failure (R10), far more than a failed node's grace periods: 250 ms for its
 /// transactions and 250 ms for its connections.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(11);
 /// The simulator fails a run whose simulated time exceeds twice this duration.
 const MAX_DURATION: Duration = Duration::from_secs(300);
 /// Real-time limit of one simulated millisecond, which detects a busy loop.
-const STUCK_AFTER: Duration = Duration::from_secs(40);
+const WATCHDOG_TIMEOUT: Duration = Duration::from_secs(40);
 const TICK: Duration = Duration::from_millis(1);
 
 /// Panics of this process, which runs a single simulation on one thread.
@@ -75,7 +75,7 @@ fn watch_progress(steps: Arc<AtomicU64>) {
     std::thread::spawn(move || {
         let mut before = steps.load(Ordering::Relaxed);
         loop {
-            std::thread::sleep(STUCK_AFTER);
+            std::thread::sleep(WATCHDOG_TIMEOUT);
             let now = steps.load(Ordering::Relaxed);
             if now == before {
                 let _ = writeln!(io::stderr(), "simulated time has stopped: a task never yields");
@@ -241,7 +241,7 @@ impl Run {
         }
         self.checker().check();
         for machine in self.machines.values() {
-            self.checker().absorb(machine);
+            self.checker().add_to_hash(machine);
         }
     }
 
@@ -252,12 +252,12 @@ impl Run {
         self.end_faults();
         self.supervise_machines();
         if let Err(error) = self.sim.step() {
-            self.notes.violate("simulation_ended", error.to_string());
+            self.notes.record_violation("simulation_ended", error.to_string());
             return false;
         }
         let panics = std::mem::take(&mut *PANICS.lock().unwrap_or_else(PoisonError::into_inner));
         for panic in &panics {
-            self.notes.violate("panicked", panic.clone());
+            self.notes.record_violation("panicked", panic.clone());
         }
         self.steps.fetch_add(1, Ordering::Relaxed);
         // Events after a violation are irrelevant.
@@ -285,7 +285,8 @@ impl Run {
                 return true;
             }
         }
-        self.notes.violate("unresolved", format!("{when}: {unsettled}"));
+        self.notes
+            .record_violation("unresolved", format!("{when}: {unsettled}"));
         self.checker().check();
         false
     }
@@ -400,22 +401,22 @@ impl Run {
             let machine = self.machines[&name].clone();
             if machine.has_lost_power() {
                 self.notes.count("power_lost_in_the_middle_of_work");
-                self.lose_power(&name, RESTART_AFTER);
+                self.lose_power(&name, RESTART_DELAY);
             } else if let Some(reason) = machine.ended() {
                 if machine.failed_since().is_some() {
                     self.notes.count("stopped_after_a_failed_sync");
                 } else {
                     self.notes
-                        .violate("stopped_without_need", format!("{name}: {reason}"));
+                        .record_violation("stopped_without_need", format!("{name}: {reason}"));
                 }
                 // An operator would restart the machine after a disk failure.
-                self.lose_power(&name, RESTART_AFTER);
+                self.lose_power(&name, RESTART_DELAY);
             } else if machine
                 .failed_since()
                 .is_some_and(|since| since + EXIT_TIMEOUT < now)
             {
                 let what = format!("{name} still runs {EXIT_TIMEOUT:?} after a storage failure");
-                self.notes.violate("active_after_a_failure", what);
+                self.notes.record_violation("active_after_a_failure", what);
             }
         }
     }

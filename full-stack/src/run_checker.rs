@@ -102,36 +102,36 @@ impl RunChecker<'_> {
     /// Checks the final state.
     pub(crate) fn check(&self) {
         if let Err(error) = self.check_records() {
-            return self.notes.violate("unreadable", error.to_string());
+            return self.notes.record_violation("unreadable", error.to_string());
         }
         let effects = match self.effects() {
             Ok(effects) => effects,
-            Err(error) => return self.notes.violate("unreadable", error.to_string()),
+            Err(error) => return self.notes.record_violation("unreadable", error.to_string()),
         };
-        let asked = self.ledger.all();
-        for (transaction, asked) in &asked {
-            self.check_transaction(*transaction, asked, effects.get(transaction));
+        let requested = self.ledger.all();
+        for (transaction, requested) in &requested {
+            self.check_transaction(*transaction, requested, effects.get(transaction));
         }
         for transaction in effects
             .keys()
-            .filter(|transaction| !asked.contains_key(transaction))
+            .filter(|transaction| !requested.contains_key(transaction))
         {
-            self.notes.violate(
+            self.notes.record_violation(
                 "effect_without_request",
                 format!("{transaction} was never requested"),
             );
         }
-        self.check_balances(&asked, &effects);
+        self.check_balances(&requested, &effects);
     }
 
     /// Checks that a transaction was applied at all members or at none, as reported and as decided.
     fn check_transaction(
         &self,
         transaction: TransactionId,
-        asked: &RequestedTransaction,
+        requested: &RequestedTransaction,
         effects: Option<&BTreeSet<String>>,
     ) {
-        let writers: BTreeSet<String> = asked
+        let writers: BTreeSet<String> = requested
             .branches
             .iter()
             .filter(|(_, changes)| !changes.0.is_empty())
@@ -141,53 +141,53 @@ impl RunChecker<'_> {
         let effects = effects.unwrap_or(&none);
         if !effects.is_empty() && *effects != writers {
             let what = format!("{transaction} of {writers:?} was applied at {effects:?} only");
-            self.notes.violate("half_committed", what);
+            self.notes.record_violation("half_committed", what);
         }
         let happened = !effects.is_empty();
-        let committed = asked.answers.contains(&Answer::Committed);
-        let aborted = asked
+        let committed = requested.answers.contains(&Answer::Committed);
+        let aborted = requested
             .answers
             .iter()
             .any(|answer| matches!(answer, Answer::Aborted(_)));
         if committed && aborted {
             let what = format!(
                 "{transaction} was reported as committed and aborted: {:?}",
-                asked.answers
+                requested.answers
             );
-            self.notes.violate("two_answers", what);
+            self.notes.record_violation("two_answers", what);
         }
         if committed && !happened {
             let what = format!("{transaction} was reported as committed and was not applied");
-            self.notes.violate("lost_commit", what);
+            self.notes.record_violation("lost_commit", what);
         }
         if aborted && happened {
             let what = format!("{transaction} was reported as aborted and was applied at {effects:?}");
-            self.notes.violate("aborted_with_effect", what);
+            self.notes.record_violation("aborted_with_effect", what);
         }
-        let only_refused = asked
+        let only_refused = requested
             .answers
             .iter()
             .all(|answer| matches!(answer, Answer::Refused(_)));
-        if happened && only_refused && asked.answers.len() as u64 == asked.submitted {
+        if happened && only_refused && requested.answers.len() as u64 == requested.submitted {
             let what = format!("{transaction} was refused and was applied");
-            self.notes.violate("refused_with_effect", what);
+            self.notes.record_violation("refused_with_effect", what);
         }
         let decision = self.decided.get(transaction);
         let commit = decision.as_ref().is_some_and(Decision::is_commit);
         if happened != commit && !writers.is_empty() {
             let what = format!("{transaction} was applied at {effects:?}, but the decision is {decision:?}");
-            self.notes.violate("decision_and_effect_differ", what);
+            self.notes.record_violation("decision_and_effect_differ", what);
         }
     }
 
     /// Checks that every transaction was applied once, and that the total is unchanged.
-    fn check_balances(&self, asked: &BTreeMap<TransactionId, RequestedTransaction>, effects: &Effects) {
+    fn check_balances(&self, requested: &BTreeMap<TransactionId, RequestedTransaction>, effects: &Effects) {
         let mut total = 0;
         for machine in self.participants() {
             let Some(store) = &machine.store else { continue };
             let balances = match store.balances() {
                 Ok(balances) => balances,
-                Err(error) => return self.notes.violate("unreadable", error.to_string()),
+                Err(error) => return self.notes.record_violation("unreadable", error.to_string()),
             };
             let mut expected: BTreeMap<u64, i64> = balances
                 .keys()
@@ -197,7 +197,7 @@ impl RunChecker<'_> {
                 if !participants.contains(&*machine.name) {
                     continue;
                 }
-                let branches = asked.get(transaction).map(|asked| &asked.branches);
+                let branches = requested.get(transaction).map(|requested| &requested.branches);
                 let changes = branches
                     .and_then(|branches| branches.get(&crate::cluster::initiator::named(&machine.name)));
                 for (account, by) in changes.iter().flat_map(|changes| &changes.0) {
@@ -206,13 +206,13 @@ impl RunChecker<'_> {
             }
             if balances != expected {
                 let what = format!("{} has {balances:?} instead of {expected:?}", machine.name);
-                self.notes.violate("wrong_balance", what);
+                self.notes.record_violation("wrong_balance", what);
             }
             total += balances.values().sum::<i64>();
         }
         let opening_total = self.plan.balance * (self.plan.accounts * self.plan.participants) as i64;
         if total != opening_total {
-            self.notes.violate(
+            self.notes.record_violation(
                 "money_not_conserved",
                 format!("total balance is {total} instead of {opening_total}"),
             );
@@ -258,8 +258,8 @@ impl RunChecker<'_> {
         let horizon = table.iter().find(|(key, _)| key == HORIZON);
         let horizon = horizon.map(|(_, value)| decode_horizon(value)).transpose()?;
         let horizon = horizon.unwrap_or_default();
-        let asked = self.ledger.all();
-        let unknown = asked
+        let requested = self.ledger.all();
+        let unknown = requested
             .keys()
             .map(|transaction| match horizon.has_closed(*transaction) {
                 true => (*transaction, json!("expired")),
@@ -296,22 +296,23 @@ impl RunChecker<'_> {
                 "{} refused {} messages as protocol violations",
                 machine.name, statistics.violations
             );
-            self.notes.violate("contradicting_message", what);
+            self.notes.record_violation("contradicting_message", what);
         }
     }
 
     /// Adds a machine's disks to the hash of the trace.
-    pub(crate) fn absorb(&self, machine: &Machine) {
+    pub(crate) fn add_to_hash(&self, machine: &Machine) {
         for disk in [&machine.folder, &machine.journal, &machine.snapshots] {
             let names = unanimo_journal::Disk::list(disk).unwrap_or_default();
             for name in names {
-                self.notes.absorb(name.as_bytes());
-                self.notes.absorb(&disk.disk.contents(&name).unwrap_or_default());
+                self.notes.add_to_hash(name.as_bytes());
+                self.notes
+                    .add_to_hash(&disk.disk.contents(&name).unwrap_or_default());
             }
         }
         for (key, value) in machine.table.scan(&[], None, usize::MAX).unwrap_or_default() {
-            self.notes.absorb(&key);
-            self.notes.absorb(&value);
+            self.notes.add_to_hash(&key);
+            self.notes.add_to_hash(&value);
         }
     }
 
@@ -339,7 +340,7 @@ impl RunChecker<'_> {
                         "conflicting decisions for {transaction}: {:?} at {name}, {decided:?} earlier",
                         record.decision
                     );
-                    self.notes.violate("decision_changed", what);
+                    self.notes.record_violation("decision_changed", what);
                 }
             }
         }

@@ -226,7 +226,7 @@ impl Bank {
                 "{} has {balance} in account {account} after {transaction}",
                 self.name
             );
-            self.notes.violate("overdrawn", what);
+            self.notes.record_violation("overdrawn", what);
         }
         Ok(())
     }
@@ -312,7 +312,7 @@ impl ResourceManager for Bank {
                 "{} was asked to abort {transaction}, which it has committed",
                 self.name
             );
-            self.notes.violate("aborted_after_commit", what);
+            self.notes.record_violation("aborted_after_commit", what);
         }
         self.lock().holds.remove(&transaction);
         self.trace(transaction, "is released");

@@ -86,7 +86,7 @@ impl Initiator {
                 Answer::Aborted(_) | Answer::Refused(_) | Answer::Unknown(_) => {
                     let what =
                         format!("no new commit after the faults; last attempt {transaction}: {answer:?}");
-                    return self.notes.violate("unavailable_after_healing", what);
+                    return self.notes.record_violation("unavailable_after_healing", what);
                 }
             }
             tokio::time::sleep(Duration::from_millis(rng.between(20, 100))).await;
@@ -201,7 +201,7 @@ impl Initiator {
             Answer::Committed if !same => {
                 let what =
                     format!("another request under the committed id {transaction} is reported as committed");
-                self.notes.violate("another_request_committed", what);
+                self.notes.record_violation("another_request_committed", what);
             }
             Answer::Refused(_) => self.notes.count("another_request_refused"),
             Answer::Committed | Answer::Aborted(_) | Answer::Unknown(_) => {}
@@ -218,7 +218,7 @@ impl Initiator {
             // Any node may answer, but only if its state is current.
             Ok(None) if known => {
                 let what = format!("{transaction} is undecided after its outcome was reported");
-                self.notes.violate("stale_outcome", what);
+                self.notes.record_violation("stale_outcome", what);
             }
             Ok(None) => self
                 .notes
@@ -248,7 +248,7 @@ impl Initiator {
                 && matches!(&answer, Answer::Unknown(error) if error.contains("has expired"));
             if !answer.is_outcome() && !forgotten {
                 let what = format!("no outcome of {transaction} after the faults: {answer:?}");
-                self.notes.violate("no_answer_after_healing", what);
+                self.notes.record_violation("no_answer_after_healing", what);
             }
         }
     }

@@ -16,7 +16,7 @@ pub(crate) struct Ledger {
     notes: Notes,
     decided: DecisionObserver,
     history: History,
-    asked: Arc<Mutex<BTreeMap<TransactionId, RequestedTransaction>>>,
+    requested: Arc<Mutex<BTreeMap<TransactionId, RequestedTransaction>>>,
 }
 
 #[derive(Clone, Debug)]
@@ -33,7 +33,7 @@ impl Ledger {
             notes: decided.notes(),
             decided,
             history: History::default(),
-            asked: Arc::default(),
+            requested: Arc::default(),
         }
     }
 
@@ -44,15 +44,17 @@ impl Ledger {
         transaction: TransactionId,
         branches: &BTreeMap<ParticipantId, Changes>,
     ) -> Invocation {
-        let mut asked = self.lock();
-        let entry = asked.entry(transaction).or_insert_with(|| RequestedTransaction {
-            branches: branches.clone(),
-            submitted: 0,
-            answers: Vec::new(),
-        });
+        let mut requested = self.lock();
+        let entry = requested
+            .entry(transaction)
+            .or_insert_with(|| RequestedTransaction {
+                branches: branches.clone(),
+                submitted: 0,
+                answers: Vec::new(),
+            });
         entry.submitted += 1;
         let times = entry.submitted;
-        drop(asked);
+        drop(requested);
         let writers = branches.iter().filter(|(_, changes)| !changes.0.is_empty());
         let writers = writers.map(|(participant, _)| participant.to_string());
         self.decided.expect(transaction, writers.collect());
@@ -96,15 +98,17 @@ impl Ledger {
             self.decided
                 .check_received(host, transaction, answer == Answer::Committed);
         }
-        if let Some(asked) = self.lock().get_mut(&transaction) {
-            asked.answers.push(answer);
+        if let Some(requested) = self.lock().get_mut(&transaction) {
+            requested.answers.push(answer);
         }
     }
 
     /// Whether an initiator has received this transaction's outcome.
     pub(crate) fn has_outcome(&self, transaction: TransactionId) -> bool {
-        let asked = self.lock();
-        let answers = asked.get(&transaction).map(|asked| asked.answers.as_slice());
+        let requested = self.lock();
+        let answers = requested
+            .get(&transaction)
+            .map(|requested| requested.answers.as_slice());
         answers.unwrap_or_default().iter().any(Answer::is_outcome)
     }
 
@@ -114,7 +118,7 @@ impl Ledger {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<TransactionId, RequestedTransaction>> {
-        self.asked.lock().unwrap_or_else(PoisonError::into_inner)
+        self.requested.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -56,7 +56,7 @@ pub(crate) async fn observe(
                 }
                 Some(known) if known != status.node => {
                     let what = format!("n{known} and n{} lead in term {}", status.node, status.epoch);
-                    notes.violate("two_leaders", what);
+                    notes.record_violation("two_leaders", what);
                 }
                 Some(_) => {}
             }

@@ -78,7 +78,7 @@ impl Failure {
                 "{} {what} on its {:?} after the failure at {since:?}",
                 self.host, self.part
             );
-            self.notes.violate("active_after_a_failure", what);
+            self.notes.record_violation("active_after_a_failure", what);
         }
     }
 
