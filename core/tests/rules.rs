@@ -44,11 +44,11 @@ fn runner(seed: u64) -> TestRunner {
 fn the_rules_hold_in_random_schedules() {
     let seed = seed();
     let coverage = RefCell::new(Coverage::default());
-    let carry_out = |schedule: Schedule| {
-        let carried_out = schedule.carry_out(&mut coverage.borrow_mut());
-        carried_out.map_err(|broken| TestCaseError::fail(broken.what))
+    let execute = |schedule: Schedule| {
+        let result = schedule.execute(&mut coverage.borrow_mut());
+        result.map_err(|broken| TestCaseError::fail(broken.what))
     };
-    match runner(seed).run(&schedules(), carry_out) {
+    match runner(seed).run(&schedules(), execute) {
         Ok(()) => {}
         Err(TestError::Fail(_, smallest)) => panic!("{}", failure_report(seed, &smallest)),
         Err(TestError::Abort(why)) => panic!("seed {seed}: {why}"),
@@ -63,7 +63,7 @@ fn the_rules_hold_in_random_schedules() {
 
 /// The minimal failing run as a script and as events.
 fn failure_report(seed: u64, smallest: &Schedule) -> String {
-    match smallest.carry_out(&mut Coverage::default()) {
+    match smallest.execute(&mut Coverage::default()) {
         Err(broken) => format!(
             "seed {seed}: {}\n\n{}\n---\n{}",
             broken.what,

@@ -33,7 +33,7 @@ fn check(name: &str) {
         script.starts_with("# "),
         "{name}: the first line describes the scenario"
     );
-    let found = carry_out(script);
+    let found = execute(script);
     if std::env::var_os("UPDATE_TRANSCRIPTS").is_some() {
         std::fs::write(&path, format!("{}\n---\n{found}", script.trim_end())).unwrap();
         return;
@@ -49,7 +49,7 @@ fn check(name: &str) {
     assert_eq!(found, expected, "{name}: the transcripts differ in length");
 }
 
-fn carry_out(script: &str) -> String {
+fn execute(script: &str) -> String {
     let mut world = World::new(NODES, PARTICIPANTS);
     for line in script.lines().map(str::trim) {
         if line.is_empty() || line.starts_with('#') {

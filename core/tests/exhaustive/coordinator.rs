@@ -28,7 +28,7 @@ pub(crate) struct RunningTransaction {
     /// The members (as bits) that get their operations with the Prepare.
     with_operation: u8,
     /// Other requests under the same id, which wait until the transaction is decided (R12).
-    rivals: BTreeSet<u8>,
+    conflicting_requests: BTreeSet<u8>,
 }
 
 /// One node. Its whole state is volatile.
@@ -121,7 +121,7 @@ impl State {
             Ok(CommitStep::Answer(decision)) => self.answer(model, transaction, request, Ok(decision)),
             Ok(CommitStep::JoinOrStart) => match self.node_mut(node).running.get_mut(&transaction) {
                 Some(running) if running.transaction.request_hash() != asked.request_hash => {
-                    running.rivals.insert(request);
+                    running.conflicting_requests.insert(request);
                 }
                 Some(_) => {}
                 None => self.start(model, node, asked.start(DEADLINE), model.members_of(request)),
@@ -419,13 +419,13 @@ impl State {
             }
             return;
         };
-        for rival in std::mem::take(&mut running.rivals) {
-            let asked = model.names.hash(Some(rival));
+        for conflicting in std::mem::take(&mut running.conflicting_requests) {
+            let asked = model.names.hash(Some(conflicting));
             let id = model.names.id(transaction);
             self.answer(
                 model,
                 transaction,
-                rival,
+                conflicting,
                 recorded_answer(id, record.clone(), asked),
             );
         }
@@ -445,10 +445,10 @@ impl State {
         let running = RunningTransaction {
             transaction,
             with_operation,
-            rivals: BTreeSet::new(),
+            conflicting_requests: BTreeSet::new(),
         };
         self.node_mut(node).running.insert(number, running);
-        self.carry_out_transaction(model, node, number, effects);
+        self.execute_transaction_effects(model, node, number, effects);
         self.drop_ended(node, number);
     }
 
@@ -471,7 +471,7 @@ impl State {
         {
             model.tally.increment(StepKind::LateAcknowledgement);
         }
-        self.carry_out_transaction(model, node, number, effects);
+        self.execute_transaction_effects(model, node, number, effects);
         self.drop_ended(node, number);
     }
 
@@ -483,7 +483,7 @@ impl State {
     }
 
     /// Carries out the effects in order.
-    fn carry_out_transaction(
+    fn execute_transaction_effects(
         &mut self,
         model: &Protocol,
         node: u8,

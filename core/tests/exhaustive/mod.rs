@@ -392,7 +392,7 @@ impl Model for Protocol {
                 member,
                 transaction,
                 node,
-            } => state.ask(self, member, transaction, node),
+            } => state.fire_inquiry_timer(self, member, transaction, node),
             Action::Crash { member, keep } => {
                 state.faults.crashes -= 1;
                 state.crash(self, member, keep);

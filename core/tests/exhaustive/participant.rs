@@ -290,7 +290,7 @@ impl State {
     }
 
     /// Fires the branch's in-doubt timer, so that the branch sends an inquiry to this node.
-    pub(crate) fn ask(&mut self, model: &Protocol, member: u8, transaction: u8, node: u8) {
+    pub(crate) fn fire_inquiry_timer(&mut self, model: &Protocol, member: u8, transaction: u8, node: u8) {
         self.step_branch(model, member, transaction, BranchInput::TimerFired, Some(node));
     }
 
@@ -366,20 +366,20 @@ impl State {
         let written = std::mem::take(&mut changed.tail);
         changed.disk.extend(written);
         for deferred in std::mem::take(&mut changed.deferred) {
-            self.carry_out_branch(model, member, deferred.transaction, deferred.then, None);
+            self.execute_branch_effects(model, member, deferred.transaction, deferred.then, None);
             self.step_branch(model, member, deferred.transaction, BranchInput::Recorded, None);
         }
     }
 
     /// Power loss and restart: the disk has the synced records and the first `keep` of the unsynced ones.
     pub(crate) fn crash(&mut self, model: &Protocol, member: u8, keep: usize) {
-        self.lose_memory(model, member, keep);
+        self.drop_volatile_state(model, member, keep);
         self.restart(model, member);
     }
 
     /// A process crashes and loses its memory. Another process that shares the durable state takes over, in the same generation.
     pub(crate) fn lose_process(&mut self, model: &Protocol, member: u8, keep: usize) {
-        self.lose_memory(model, member, keep);
+        self.drop_volatile_state(model, member, keep);
         self.recover(model, member);
         let survivor = self.member_mut(member);
         (survivor.lost_processes, survivor.is_unlisted) = (survivor.lost_processes + 1, true);
@@ -389,7 +389,7 @@ impl State {
     }
 
     /// Drops the volatile state. The first `keep` unsynced records survive.
-    fn lose_memory(&mut self, model: &Protocol, member: u8, keep: usize) {
+    fn drop_volatile_state(&mut self, model: &Protocol, member: u8, keep: usize) {
         let crashed = self.member_mut(member);
         if crashed
             .branches
@@ -590,7 +590,7 @@ impl State {
         if *after.phase() != BranchPhase::Unknown {
             self.member_mut(member).branches.insert(transaction, after);
         }
-        self.carry_out_branch(model, member, transaction, effects, node);
+        self.execute_branch_effects(model, member, transaction, effects, node);
     }
 
     /// Only the decision releases a promise (R3), and a member that promised never aborts a committed transaction.
@@ -634,7 +634,7 @@ impl State {
     }
 
     /// Carries out the effects in order; those after a record wait for the sync.
-    fn carry_out_branch(
+    fn execute_branch_effects(
         &mut self,
         model: &Protocol,
         member: u8,
@@ -668,7 +668,7 @@ impl State {
                     changed.tail.push(record);
                     let then = effects.collect();
                     if confirms_early {
-                        self.carry_out_branch(model, member, transaction, then, None);
+                        self.execute_branch_effects(model, member, transaction, then, None);
                         return self.step_branch(model, member, transaction, BranchInput::Recorded, None);
                     }
                     changed.deferred.push(DeferredEffects { transaction, then });

@@ -49,7 +49,7 @@ impl Invariant for Promise {
 
     fn inspect(&mut self, history: &History, world: &World) -> Result<(), String> {
         for (at, participant) in world.participants() {
-            if participant.presence == ParticipantState::Down {
+            if participant.state == ParticipantState::Down {
                 continue;
             }
             for (id, entry) in &participant.branches {
@@ -65,7 +65,7 @@ impl Invariant for Promise {
         }
         for (at, id, request_hash) in &history.voted_yes {
             let participant = world.participant(at);
-            let lost = participant.presence != ParticipantState::Down
+            let lost = participant.state != ParticipantState::Down
                 && history.commits(*id, *request_hash) != Some(false)
                 && !participant.resource.holds().contains(id)
                 && !participant.resource.committed().contains(id);

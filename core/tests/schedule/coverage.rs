@@ -18,7 +18,7 @@ pub(crate) struct Coverage {
 }
 
 /// Events that must happen in some run.
-const WANTED: [&str; 37] = [
+const REQUIRED_EVENTS: [&str; 37] = [
     "abort by No",
     "abort by deadline",
     "abort by request",
@@ -61,14 +61,14 @@ const WANTED: [&str; 37] = [
 impl Coverage {
     /// The events that never happened.
     pub(crate) fn missing(&self) -> Vec<&'static str> {
-        WANTED
+        REQUIRED_EVENTS
             .into_iter()
             .filter(|wanted| !self.counts.contains_key(wanted))
             .collect()
     }
 
     fn increment(&mut self, what: &'static str) {
-        debug_assert!(WANTED.contains(&what), "{what} is not listed");
+        debug_assert!(REQUIRED_EVENTS.contains(&what), "{what} is not listed");
         *self.counts.entry(what).or_default() += 1;
     }
 

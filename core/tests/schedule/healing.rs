@@ -81,7 +81,7 @@ impl Run<'_> {
     /// Describes the first unfinished participant, branch or transaction.
     fn unfinished(&self) -> Option<String> {
         for (at, participant) in self.world.participants() {
-            if participant.presence != ParticipantState::Serving {
+            if participant.state != ParticipantState::Serving {
                 return Some(format!("{at} does not serve"));
             }
             if let Some(id) = participant.resource.holds().first() {

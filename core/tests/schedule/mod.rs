@@ -124,7 +124,7 @@ pub(crate) struct FailedRun {
 
 impl Schedule {
     /// Runs the schedule, checks the rules after every step, and heals the world.
-    pub(crate) fn carry_out(&self, coverage: &mut Coverage) -> Result<(), FailedRun> {
+    pub(crate) fn execute(&self, coverage: &mut Coverage) -> Result<(), FailedRun> {
         let mut run = Run {
             schedule: self,
             world: World::new(self.coordinators, self.participants),
@@ -298,7 +298,7 @@ impl Run<'_> {
         let at = self.world.participant(&participant(number));
         let id = self.transaction(transaction);
         let known = at.branches.contains_key(&crate::world::transaction(id));
-        (known && at.presence == ParticipantState::Serving).then(|| Action::Ask {
+        (known && at.state == ParticipantState::Serving).then(|| Action::Ask {
             participant: number,
             transaction: id,
             node: self.node(node),

@@ -21,7 +21,7 @@ use super::keys::KeyedRequest;
 use super::message::{Address, Envelope, InquiryAnswer, Message};
 use super::names::{NodeRun, transaction_name};
 
-const VOTING_TIME: Duration = Duration::from_millis(1000);
+const VOTING_TIMEOUT: Duration = Duration::from_millis(1000);
 
 /// A transaction that a leader runs, with the data of its driver.
 #[derive(Clone, Debug)]
@@ -30,7 +30,7 @@ pub(crate) struct RunningTransaction {
     operations: BTreeMap<ParticipantId, Operation>,
     /// Other requests under the same id. They wait for the decision: until then either request may commit, so the leader cannot report a
     /// mismatch (R12).
-    rivals: Vec<RequestHash>,
+    conflicting_requests: Vec<RequestHash>,
 }
 
 impl RunningTransaction {
@@ -145,13 +145,13 @@ impl World {
             if running.transaction.request_hash() == hash {
                 return self.remark(format!("{node_run} is running {} already", transaction_name(id)));
             }
-            running.rivals.push(hash);
+            running.conflicting_requests.push(hash);
             let name = self.names.request(id, hash);
             return self.remark(format!(
                 "{node_run} keeps {name} waiting: it runs another request of that id"
             ));
         }
-        let deadline = self.coordinator(node).now.after(VOTING_TIME);
+        let deadline = self.coordinator(node).now.after(VOTING_TIMEOUT);
         let (transaction, effects) = request.start(deadline);
         self.start(node, transaction, operations, effects);
     }
@@ -299,7 +299,7 @@ impl World {
                     transaction: id,
                     request_hash: hash,
                 });
-                let deadline = self.coordinator(node).now.after(VOTING_TIME);
+                let deadline = self.coordinator(node).now.after(VOTING_TIMEOUT);
                 let (transaction, effects) = Transaction::adopted(id, hash, members, deadline);
                 self.start(node, transaction, BTreeMap::new(), effects);
                 InquiryAnswer::Undecided
@@ -413,11 +413,16 @@ impl World {
         self.step_transaction(node, id, TransactionInput::DecisionRecorded(record.clone()));
         let at = self.coordinator(node).node_run;
         let running = self.coordinator_mut(node).running.get_mut(&id);
-        for rival in running
-            .map(|running| std::mem::take(&mut running.rivals))
+        for conflicting in running
+            .map(|running| std::mem::take(&mut running.conflicting_requests))
             .unwrap_or_default()
         {
-            self.answer(at, id, rival, recorded_answer(id, record.clone(), rival));
+            self.answer(
+                at,
+                id,
+                conflicting,
+                recorded_answer(id, record.clone(), conflicting),
+            );
         }
     }
 
@@ -439,10 +444,10 @@ impl World {
         let running = RunningTransaction {
             transaction,
             operations,
-            rivals: Vec::new(),
+            conflicting_requests: Vec::new(),
         };
         self.coordinator_mut(node).running.insert(id, running);
-        self.carry_out_transaction(node, id, effects);
+        self.execute_transaction_effects(node, id, effects);
     }
 
     fn step_transaction(&mut self, node: usize, id: TransactionId, input: TransactionInput) {
@@ -463,11 +468,16 @@ impl World {
                 to,
             });
         }
-        self.carry_out_transaction(node, id, effects);
+        self.execute_transaction_effects(node, id, effects);
     }
 
     /// Carries out the effects in order.
-    fn carry_out_transaction(&mut self, node: usize, id: TransactionId, effects: Vec<TransactionEffect>) {
+    fn execute_transaction_effects(
+        &mut self,
+        node: usize,
+        id: TransactionId,
+        effects: Vec<TransactionEffect>,
+    ) {
         let at = self.coordinator(node).node_run;
         for effect in effects {
             let request_hash = self.coordinator(node).running[&id].transaction.request_hash();

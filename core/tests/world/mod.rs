@@ -212,7 +212,7 @@ impl World {
 
     /// Refuses actions that the state of a node does not allow.
     fn check(&self, action: &Action) -> Result<(), String> {
-        let presence = |number: &usize| self.participant(&participant(*number)).presence;
+        let state = |number: &usize| self.participant(&participant(*number)).state;
         let (allowed, why) = match action {
             Action::Submit { node, .. }
             | Action::SubmitWithKey { node, .. }
@@ -233,15 +233,15 @@ impl World {
             | Action::Join { participant, .. }
             | Action::Expire { participant, .. }
             | Action::Register { participant, .. } => (
-                presence(participant) == ParticipantState::Serving,
+                state(participant) == ParticipantState::Serving,
                 "the participant is not serving",
             ),
             Action::CrashParticipant { participant, .. } => (
-                presence(participant) != ParticipantState::Down,
+                state(participant) != ParticipantState::Down,
                 "the participant is down",
             ),
             Action::RestartParticipant { participant } | Action::RestoreOldCopy { participant, .. } => (
-                presence(participant) == ParticipantState::Down,
+                state(participant) == ParticipantState::Down,
                 "the participant is already running",
             ),
             Action::Do(_)

@@ -71,7 +71,7 @@ struct DeferredEffects {
 /// One participant.
 #[derive(Clone, Debug)]
 pub(crate) struct Participant {
-    pub(crate) presence: ParticipantState,
+    pub(crate) state: ParticipantState,
     pub(crate) now: Timestamp,
     /// Its monotonic clock.
     pub(crate) uptime: Duration,
@@ -96,7 +96,7 @@ impl Participant {
         });
         journal.sync();
         Self {
-            presence: ParticipantState::Serving,
+            state: ParticipantState::Serving,
             now: Timestamp::from_unix_ms(0),
             uptime: Duration::ZERO,
             watermark: Watermark::default(),
@@ -214,12 +214,12 @@ impl World {
             at: at.clone(),
             records,
         });
-        if self.participant(at).presence == ParticipantState::Recovering {
-            self.participant_mut(at).presence = ParticipantState::Serving;
+        if self.participant(at).state == ParticipantState::Recovering {
+            self.participant_mut(at).state = ParticipantState::Serving;
             self.record_event(Event::Serving { at: at.clone() });
         }
         for deferred in std::mem::take(&mut self.participant_mut(at).deferred) {
-            self.carry_out_branch(at, deferred.transaction, deferred.then, None);
+            self.execute_branch_effects(at, deferred.transaction, deferred.then, None);
             self.step_branch(at, deferred.transaction, BranchInput::Recorded, None, None);
         }
     }
@@ -228,7 +228,7 @@ impl World {
     pub(crate) fn crash_participant(&mut self, at: &ParticipantId, keep: usize) {
         let participant = self.participant_mut(at);
         let (kept, lost) = participant.journal.crash(keep);
-        participant.presence = ParticipantState::Down;
+        participant.state = ParticipantState::Down;
         participant.resource.crash();
         participant.branches.clear();
         participant.deferred.clear();
@@ -267,7 +267,7 @@ impl World {
             // The end of the journal before the first start that the cluster has not confirmed, which may be this start.
             position: state.registered_position(participant.journal.end()),
         };
-        participant.presence = ParticipantState::Recovering;
+        participant.state = ParticipantState::Recovering;
         self.record_event(Event::Recovering {
             at: at.clone(),
             generation,
@@ -301,7 +301,7 @@ impl World {
     /// The cluster has confirmed a registration, perhaps of an earlier generation.
     pub(crate) fn confirm_registration(&mut self, at: &ParticipantId, generation: Generation) {
         let participant = self.participant(at);
-        if participant.presence == ParticipantState::Serving && participant.start.generation == generation {
+        if participant.state == ParticipantState::Serving && participant.start.generation == generation {
             self.write(
                 at,
                 Record::Registered {
@@ -370,11 +370,11 @@ impl World {
                 to,
             });
         }
-        self.carry_out_branch(at, id, effects, inquire_at);
+        self.execute_branch_effects(at, id, effects, inquire_at);
     }
 
     /// Carries out the effects in order; those after a record wait for the sync.
-    fn carry_out_branch(
+    fn execute_branch_effects(
         &mut self,
         at: &ParticipantId,
         id: TransactionId,

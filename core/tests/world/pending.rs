@@ -156,7 +156,7 @@ impl World {
                 Some("that run of the node has ended")
             }
             Address::Coordinator(_) => None,
-            Address::Participant(id) => match self.participant(id).presence {
+            Address::Participant(id) => match self.participant(id).state {
                 ParticipantState::Serving => None,
                 ParticipantState::Recovering => Some("it is recovering"),
                 ParticipantState::Down => Some("it is down"),
