@@ -26,7 +26,7 @@ const MAX_BYTES_PER_CONNECTION: usize = 32 * 1024;
 /// answers pings.
 const PREFIXES: [&[u8]; 3] = [b"", b"PRI * HTTP/2.0\r\n", HTTP2_PREFACE];
 /// If a connection stays open longer, the node has set no deadline for it.
-const LONG: Duration = Duration::from_secs(12);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(12);
 
 /// Maps the URIs in certificates to roles.
 const ROLES: &str = "[[roles]]\nuri = \"spiffe://corp/unanimo-1\"\nrole = \"node\"\nname = \"1\"\n\
@@ -131,7 +131,7 @@ async fn idle_connections_use_little_memory_delay_no_calls_and_are_closed() {
     // On a busy machine a ping may be answered late, which closes the connection, too.
     let accepted = thread::spawn(move || {
         until("a connection in plain text that stays open", || {
-            !is_closed_within(LONG, &other)
+            !is_closed_within(CLOSE_TIMEOUT, &other)
         });
     });
     until_closed(many);

@@ -11,7 +11,7 @@ use unanimo_proto::{ErrorReason, reason_of};
 use crate::authority::Authority;
 use crate::binary::unanimo;
 use crate::cluster::{eventually, free_port, until_known};
-use crate::process::{Node, OBEY_MODES, get};
+use crate::process::{ENFORCE_PERMISSIONS, Node, get};
 
 #[test]
 fn config_check_finds_startup_errors_without_side_effects() {
@@ -148,7 +148,7 @@ fn config_check_finds_a_dangling_link_and_an_unwritable_lock_file() {
     fs::write(path("node.toml"), text).unwrap();
     let problems = || {
         let mut command = Command::new("sh");
-        command.args(["-c", &format!("{OBEY_MODES}\nexec \"$@\""), "sh"]);
+        command.args(["-c", &format!("{ENFORCE_PERMISSIONS}\nexec \"$@\""), "sh"]);
         command.args([env!("CARGO_BIN_EXE_unanimo"), "config", "check"]);
         String::from_utf8(command.arg(path("node.toml")).output().unwrap().stderr).unwrap()
     };

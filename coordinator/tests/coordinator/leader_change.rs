@@ -80,11 +80,11 @@ async fn a_leader_that_steps_down_ends_its_transactions() {
 }
 
 /// A leader that stops waits this long for transactions that are voting.
-const DRAIN: Duration = Duration::from_secs(2);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stopping_leader_drains_voting_transactions_and_refuses_new_ones() {
-    let (refusal, reply) = retry_if_slow(DRAIN, stop_the_leader_while_voting).await;
+    let (refusal, reply) = retry_if_slow(DRAIN_TIMEOUT, stop_the_leader_while_voting).await;
     assert_eq!(reason_of(&refusal), Some(ErrorReason::NoLeader), "{refusal}");
     let outcome = reply.unwrap().into_inner().outcome;
     assert_eq!(
@@ -130,7 +130,7 @@ async fn stop_the_leader_while_voting() -> (Duration, (Status, SubmitAnswer)) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_outcome_is_unknown_when_a_leader_stops_under_load() {
-    let errors = retry_if_slow(DRAIN, stop_the_leader_under_load).await;
+    let errors = retry_if_slow(DRAIN_TIMEOUT, stop_the_leader_under_load).await;
     assert!(errors.is_empty(), "{errors:?}");
 }
 

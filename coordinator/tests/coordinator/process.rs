@@ -430,14 +430,14 @@ async fn an_ipv4_wildcard_that_registers_over_ipv6_is_logged() {
 }
 
 /// A shell command that makes `"$@"` obey file permissions, even if it runs as root.
-pub(crate) const OBEY_MODES: &str =
+pub(crate) const ENFORCE_PERMISSIONS: &str =
     r#"[ "$(id -u)" != 0 ] || set -- setpriv --bounding-set=-dac_override,-dac_read_search "$@""#;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_starts_in_a_folder_whose_parent_it_cannot_list() {
     // `$4` is the configuration file.
     let prepare = r#"mkdir "${4%/*}/data"; chmod u-r "${4%/*}""#;
-    let node = Node::start(&format!("{prepare}\n{OBEY_MODES}"));
+    let node = Node::start(&format!("{prepare}\n{ENFORCE_PERMISSIONS}"));
     node.until_it_leads().await;
     // Restores the read permission, without which only root could remove the folder.
     std::fs::set_permissions(node.folder.path(), std::fs::Permissions::from_mode(0o700)).unwrap();

@@ -117,9 +117,9 @@ pub(crate) async fn admin(address: &str) -> AdminClient<Channel> {
 /// A port that stays reserved for this process, so that nothing else takes it while a node is down.
 pub(crate) fn free_port() -> u16 {
     static BLOCKS: Mutex<Vec<PortBlock>> = Mutex::new(Vec::new());
-    static GIVEN: AtomicU16 = AtomicU16::new(0);
+    static ALLOCATED: AtomicU16 = AtomicU16::new(0);
     let mut blocks = BLOCKS.lock().unwrap();
-    let index = GIVEN.fetch_add(1, Ordering::Relaxed) % PortBlock::PORTS;
+    let index = ALLOCATED.fetch_add(1, Ordering::Relaxed) % PortBlock::PORTS;
     if index == 0 {
         blocks.push(PortBlock::claim().unwrap());
     }
