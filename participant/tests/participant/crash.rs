@@ -187,7 +187,11 @@ async fn check(world: &World, history: &History, context: &str) {
         "{context}: {:?} are still held",
         recorder.holds()
     );
-    assert!(recorder.wrong().is_empty(), "{context}: {:?}", recorder.wrong());
+    assert!(
+        recorder.violations().is_empty(),
+        "{context}: {:?}",
+        recorder.violations()
+    );
     assert_eq!(participant.statistics().violations, 0, "{context}");
     assert_eq!(participant.statistics().in_flight, 0, "{context}");
     participant.shutdown().await;

@@ -31,7 +31,7 @@ async fn committed_transactions_are_forgotten_once_no_call_can_follow() {
     peer.commit(committed).await.unwrap();
     peer.commit(prepared).await.unwrap();
     eventually("forgotten after a restart", || recorder.is_forgotten(prepared)).await;
-    assert_eq!(recorder.wrong(), [] as [&str; 0]);
+    assert_eq!(recorder.violations(), [] as [&str; 0]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -287,7 +287,11 @@ async fn check(world: &World, history: &SentAnswers, context: &str) -> bool {
         assert_eq!(recorder.applied(tx), 1, "{context}: {n}");
     }
     assert_eq!(participant.statistics().violations, 0, "{context}");
-    assert!(recorder.wrong().is_empty(), "{context}: {:?}", recorder.wrong());
+    assert!(
+        recorder.violations().is_empty(),
+        "{context}: {:?}",
+        recorder.violations()
+    );
     // A branch may still have its holds only if its Yes vote never arrived.
     let is_vote_received = |tx: &TransactionId| history.promised.iter().any(|n| *tx == transaction(*n));
     assert!(!recorder.holds().iter().any(is_vote_received), "{context}");

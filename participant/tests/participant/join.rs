@@ -70,7 +70,7 @@ async fn joined_work_is_promised_and_committed() {
     let statistics = participant.statistics();
     assert_eq!((statistics.joined, statistics.joins_refused), (3, 1));
     assert_eq!((statistics.in_flight, statistics.joins_expired), (0, 0));
-    assert_eq!(world.recorder.wrong(), [] as [&str; 0]);
+    assert_eq!(world.recorder.violations(), [] as [&str; 0]);
 }
 
 #[tokio::test]
@@ -94,7 +94,7 @@ async fn an_abort_and_a_refusal_release_every_hold() {
         assert!(matches!(vote(&peer, tx).await, Vote::No { .. }));
     }
     assert_eq!(participant.statistics().in_flight, 0);
-    assert_eq!(world.recorder.wrong(), [] as [&str; 0]);
+    assert_eq!(world.recorder.violations(), [] as [&str; 0]);
 }
 
 #[tokio::test]
@@ -195,7 +195,7 @@ async fn a_branch_with_an_operation_in_flight_votes_no() {
     assert!(matches!(joining.await.unwrap(), Err(JoinError::Refused { .. })));
     world.recorder.release(Call::Extend);
     eventually("the holds are released", || world.recorder.holds().is_empty()).await;
-    assert_eq!(world.recorder.wrong(), [] as [&str; 0]);
+    assert_eq!(world.recorder.violations(), [] as [&str; 0]);
 }
 
 #[tokio::test]
@@ -401,7 +401,7 @@ fn a_reentrant_join_from_the_resource_manager_does_not_deadlock() {
             });
             peer.yes(tx).await;
             peer.commit(tx).await.unwrap();
-            assert_eq!(world.recorder.wrong(), Vec::<String>::new());
+            assert_eq!(world.recorder.violations(), Vec::<String>::new());
             assert_eq!(world.recorder.applied(tx), 1);
         });
         done.send(()).unwrap();
@@ -420,7 +420,7 @@ async fn an_oversized_redo_releases_the_holds_of_the_last_operation_too() {
         .unwrap_err();
     assert!(error.to_string().contains("redo has"), "{error}");
     eventually("released", || participant.statistics().in_flight == 0).await;
-    assert_eq!(world.recorder.wrong(), [] as [&str; 0]);
+    assert_eq!(world.recorder.violations(), [] as [&str; 0]);
     assert_eq!(world.recorder.holds(), []);
 }
 

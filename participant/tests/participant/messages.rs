@@ -65,7 +65,7 @@ async fn an_abort_releases_the_holds_and_late_messages_are_refused() {
     assert_eq!(world.recorder.count(Call::Prepare, unseen), 0);
     assert_eq!(world.recorder.count(Call::Abort, prepared), 1);
     assert_eq!(participant.statistics().aborted, 2);
-    assert!(world.recorder.wrong().is_empty());
+    assert!(world.recorder.violations().is_empty());
 }
 
 #[tokio::test]
@@ -278,7 +278,11 @@ async fn an_abort_answers_a_running_prepare_and_is_acknowledged_when_the_holds_a
     world.recorder.release(Call::Prepare);
     aborting.await.unwrap().unwrap();
     assert!(world.recorder.holds().is_empty());
-    assert!(world.recorder.wrong().is_empty(), "{:?}", world.recorder.wrong());
+    assert!(
+        world.recorder.violations().is_empty(),
+        "{:?}",
+        world.recorder.violations()
+    );
 }
 
 #[tokio::test]

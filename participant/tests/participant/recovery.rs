@@ -59,7 +59,11 @@ async fn a_restart_keeps_promises_and_outcomes() {
     assert!(position >= promise.position && position.0 <= registered);
     assert_eq!(world.recorder.count(Call::Commit, committed), 1);
     assert_eq!(world.recorder.applied(in_doubt), 1);
-    assert!(world.recorder.wrong().is_empty(), "{:?}", world.recorder.wrong());
+    assert!(
+        world.recorder.violations().is_empty(),
+        "{:?}",
+        world.recorder.violations()
+    );
 }
 
 /// A resource manager that keeps its promises itself, and does not implement `prepared`.
@@ -422,7 +426,7 @@ async fn an_acknowledgement_carries_the_journal_position_and_every_later_generat
         );
         if start == 0 {
             let promised = peer.yes(transaction(1)).await;
-            reached = peer.commit_reached(commit.clone()).await.unwrap();
+            reached = peer.commit_for_witness(commit.clone()).await.unwrap();
             assert!(
                 reached.position > promised.position,
                 "the position must include the Committed record"
@@ -461,7 +465,7 @@ async fn a_commit_is_acknowledged_only_after_the_cluster_has_confirmed_the_start
 async fn until_acknowledged(peer: &Peer, commit: &v1::CommitRequest) -> Witness {
     let acknowledged = async {
         loop {
-            match peer.commit_reached(commit.clone()).await {
+            match peer.commit_for_witness(commit.clone()).await {
                 Ok(reached) => return reached,
                 Err(_) => tokio::time::sleep(Duration::from_millis(5)).await,
             }

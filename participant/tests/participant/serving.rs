@@ -220,7 +220,7 @@ async fn hundreds_of_concurrent_transactions_all_finish() {
     assert_eq!((statistics.committed, statistics.aborted), (334, 166));
     assert_eq!((statistics.in_flight, statistics.in_doubt), (0, 0));
     assert!(recorder.holds().is_empty());
-    assert!(recorder.wrong().is_empty(), "{:?}", recorder.wrong());
+    assert!(recorder.violations().is_empty(), "{:?}", recorder.violations());
     served.stop.send(()).unwrap();
     served.ended.await.unwrap().unwrap();
 }

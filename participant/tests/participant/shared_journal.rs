@@ -522,7 +522,7 @@ async fn a_commit_is_acknowledged_in_the_generation_of_its_sync() {
         eventually("a heartbeat", || heartbeats() > before).await;
         drop(delay);
     };
-    let commit = || peer.commit_reached(Peer::commit_request(transaction(2)));
+    let commit = || peer.commit_for_witness(Peer::commit_request(transaction(2)));
     let (late, ()) = tokio::join!(commit(), failing_over);
     assert_eq!(late.unwrap().generation, Generation(1));
     assert_eq!(commit().await.unwrap().generation, Generation(2));

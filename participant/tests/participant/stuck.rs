@@ -288,7 +288,11 @@ async fn holds_that_cannot_be_restored_do_not_block_a_start() {
         participant.retry_branch(transaction(1)).unwrap();
         eventually("no branch is stuck", || participant.stuck_branches().is_empty()).await;
         peer.commit(transaction(1)).await.unwrap();
-        assert!(world.recorder.wrong().is_empty(), "{:?}", world.recorder.wrong());
+        assert!(
+            world.recorder.violations().is_empty(),
+            "{:?}",
+            world.recorder.violations()
+        );
     }
 }
 
@@ -331,7 +335,11 @@ async fn while_no_promise_can_be_restored_operations_are_refused() {
             }
             assert!(participant.stuck_branches().is_empty());
             assert_eq!(world.recorder.holds(), [transaction(9)]);
-            assert!(world.recorder.wrong().is_empty(), "{:?}", world.recorder.wrong());
+            assert!(
+                world.recorder.violations().is_empty(),
+                "{:?}",
+                world.recorder.violations()
+            );
         }
     }
 }
@@ -387,7 +395,11 @@ async fn a_storage_that_recovers_during_a_start_restores_all_holds() {
     let participant = world.try_start(world.options()).await.unwrap();
     assert_eq!(world.recorder.holds(), promised);
     assert!(participant.stuck_branches().is_empty());
-    assert!(world.recorder.wrong().is_empty(), "{:?}", world.recorder.wrong());
+    assert!(
+        world.recorder.violations().is_empty(),
+        "{:?}",
+        world.recorder.violations()
+    );
 }
 
 /// Options with a short backoff for calls of the resource manager.
@@ -429,7 +441,11 @@ async fn a_failed_restore_is_retried_before_any_traffic() {
     assert_eq!(world.recorder.holds(), [transaction(1)]);
     assert!(participant.stuck_branches().is_empty());
     peer.commit(transaction(1)).await.unwrap();
-    assert!(world.recorder.wrong().is_empty(), "{:?}", world.recorder.wrong());
+    assert!(
+        world.recorder.violations().is_empty(),
+        "{:?}",
+        world.recorder.violations()
+    );
 }
 
 /// `restore` has to precede `abort`, because a resource manager may identify the holds to release by the redo alone.
@@ -466,7 +482,11 @@ async fn a_branch_without_its_holds_is_aborted_when_they_are_restored() {
     let calls = world.recorder.calls();
     let last = [Call::Restore, Call::Abort].map(|call| (call, transaction(1)));
     assert!(calls.ends_with(&last), "{calls:?}");
-    assert!(world.recorder.wrong().is_empty(), "{:?}", world.recorder.wrong());
+    assert!(
+        world.recorder.violations().is_empty(),
+        "{:?}",
+        world.recorder.violations()
+    );
 }
 
 #[tokio::test]
@@ -487,7 +507,11 @@ async fn a_branch_that_failed_before_is_not_committed_without_its_holds() {
         }
         participant.shutdown().await;
         assert_eq!(world.recorder.applied(transaction(1)), 1);
-        assert!(world.recorder.wrong().is_empty(), "{:?}", world.recorder.wrong());
+        assert!(
+            world.recorder.violations().is_empty(),
+            "{:?}",
+            world.recorder.violations()
+        );
     }
 }
 

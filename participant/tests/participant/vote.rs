@@ -88,7 +88,12 @@ impl Service {
             self.world.recorder.holds().is_empty() && self.participant.statistics().in_flight == 0
         })
         .await;
-        assert_eq!(self.world.recorder.wrong(), [] as [&str; 0], "{:?}", self.kind);
+        assert_eq!(
+            self.world.recorder.violations(),
+            [] as [&str; 0],
+            "{:?}",
+            self.kind
+        );
     }
 }
 

@@ -70,7 +70,7 @@ struct State {
     failing: BTreeMap<Call, (u32, Failure)>,
     /// Calls that fail each time, in every generation.
     always_failing: BTreeMap<(Call, TransactionId), Failure>,
-    wrong: Vec<String>,
+    violations: Vec<String>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -211,8 +211,8 @@ impl Recorder {
     }
 
     /// Every call that broke the contract. It should be empty.
-    pub(crate) fn wrong(&self) -> Vec<String> {
-        self.lock().wrong.clone()
+    pub(crate) fn violations(&self) -> Vec<String> {
+        self.lock().violations.clone()
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
@@ -228,12 +228,12 @@ impl Recorder {
             state.calls.push((call, transaction));
             if state.forgotten.contains(&transaction) {
                 state
-                    .wrong
+                    .violations
                     .push(format!("{call:?} of {transaction} after it was forgotten"));
             }
             if !state.running.insert(transaction) {
                 state
-                    .wrong
+                    .violations
                     .push(format!("{call:?} of {transaction} overlaps another call"));
             }
             let always_failing = state.always_failing.get(&(call, transaction)).copied();
@@ -310,12 +310,12 @@ impl ResourceManager for Recorder {
             let mut state = self.lock();
             if state.applied.contains_key(&transaction) {
                 state
-                    .wrong
+                    .violations
                     .push(format!("{transaction} is prepared after its commit"));
             }
             let held = state.holds.insert(transaction, operation.clone());
             if held.is_some() {
-                state.wrong.push(format!("{transaction} is prepared twice"));
+                state.violations.push(format!("{transaction} is prepared twice"));
             }
             let (kind, rest) = text.split_once(' ').unwrap_or((&text, ""));
             let answer = match kind {
@@ -360,7 +360,7 @@ impl ResourceManager for Recorder {
         let mut state = self.lock();
         if state.holds.get(&transaction) != Some(&redo) {
             state
-                .wrong
+                .violations
                 .push(format!("{transaction} is extended without its hold"));
         }
         let (kind, rest) = text.split_once(' ').unwrap_or((&text, ""));
@@ -382,10 +382,12 @@ impl ResourceManager for Recorder {
         let _running = self.begin(Call::Vote, transaction).await?;
         let mut state = self.lock();
         if state.holds.get(&transaction) != Some(&redo) {
-            state.wrong.push(format!("{transaction} votes without its hold"));
+            state
+                .violations
+                .push(format!("{transaction} votes without its hold"));
         }
         if !state.voted.insert(transaction) {
-            state.wrong.push(format!("{transaction} votes twice"));
+            state.violations.push(format!("{transaction} votes twice"));
         }
         let text = String::from_utf8_lossy(&redo).into_owned();
         // The last operation determines the answer.
@@ -424,7 +426,7 @@ impl ResourceManager for Recorder {
         if !state.applied.contains_key(&transaction) {
             if held != Some(redo) {
                 state
-                    .wrong
+                    .violations
                     .push(format!("{transaction} is committed without its hold"));
             }
             state.applied.insert(transaction, 1);
@@ -460,12 +462,12 @@ impl ResourceManager for Recorder {
         state.kept.remove(&transaction);
         if state.applied.contains_key(&transaction) {
             state
-                .wrong
+                .violations
                 .push(format!("{transaction} is aborted after its commit"));
         }
         if redo.is_some() && held != redo {
             state
-                .wrong
+                .violations
                 .push(format!("{transaction} is aborted without its hold"));
         }
         Ok(())
@@ -475,7 +477,7 @@ impl ResourceManager for Recorder {
         let _running = self.begin(Call::Restore, transaction).await?;
         let mut state = self.lock();
         if !state.applied.contains_key(&transaction) && state.holds.insert(transaction, redo).is_some() {
-            state.wrong.push(format!("{transaction} is restored twice"));
+            state.violations.push(format!("{transaction} is restored twice"));
         }
         Ok(())
     }
@@ -498,7 +500,7 @@ impl ResourceManager for Recorder {
         let held: Vec<String> = held
             .map(|tx| format!("{tx} is forgotten before its end"))
             .collect();
-        state.wrong.extend(held);
+        state.violations.extend(held);
         state.forgotten.extend(transactions);
         Ok(())
     }

@@ -314,12 +314,12 @@ impl Peer {
     }
 
     pub(crate) async fn commit_wire(&self, wire: v1::CommitRequest) -> Result<(), Status> {
-        self.commit_reached(wire).await?;
+        self.commit_for_witness(wire).await?;
         Ok(())
     }
 
     /// Commits, and returns the witness: the generation and journal position.
-    pub(crate) async fn commit_reached(&self, wire: v1::CommitRequest) -> Result<Witness, Status> {
+    pub(crate) async fn commit_for_witness(&self, wire: v1::CommitRequest) -> Result<Witness, Status> {
         let transaction = wire.transaction.clone();
         let reply = self.client.clone().commit(wire).await?.into_inner();
         assert_eq!(
