@@ -59,7 +59,7 @@ enum Answer {
 #[derive(Clone)]
 struct ScriptedCoordinator {
     answers: Arc<Mutex<VecDeque<Answer>>>,
-    asked: Arc<Mutex<Vec<v1::SubmitRequest>>>,
+    requests: Arc<Mutex<Vec<v1::SubmitRequest>>>,
     begun: Arc<AtomicU64>,
     /// The abort requests.
     aborts: watch::Sender<Vec<v1::AbortTransactionRequest>>,
@@ -71,7 +71,7 @@ impl ScriptedCoordinator {
     async fn start(answers: impl IntoIterator<Item = Answer>) -> (Self, String) {
         let this = Self {
             answers: Arc::new(Mutex::new(answers.into_iter().collect())),
-            asked: Arc::default(),
+            requests: Arc::default(),
             begun: Arc::default(),
             aborts: watch::Sender::default(),
             serials: Arc::default(),
@@ -93,8 +93,8 @@ impl ScriptedCoordinator {
         address
     }
 
-    fn asked(&self) -> Vec<v1::SubmitRequest> {
-        self.asked.lock().unwrap().clone()
+    fn requests(&self) -> Vec<v1::SubmitRequest> {
+        self.requests.lock().unwrap().clone()
     }
 }
 
@@ -106,7 +106,7 @@ impl Coordinator for ScriptedCoordinator {
         let serial = Peer::of(request.extensions()).and_then(Peer::serial);
         self.serials.lock().unwrap().extend(serial.map(str::to_owned));
         let request = request.into_inner();
-        self.asked.lock().unwrap().push(request.clone());
+        self.requests.lock().unwrap().push(request.clone());
         let answer = self.answers.lock().unwrap().pop_front().unwrap_or(Answer::Hang);
         let reply = |transaction, outcome| v1::SubmitReply {
             cluster: "test".to_owned(),
@@ -261,7 +261,7 @@ async fn submit_until_received(
         let transaction = id_source.new_transaction();
         let branches = vec![("a".parse().unwrap(), Operation::new("x"))];
         let submitted = client.submit(transaction, branches, timeout).await;
-        if !coordinator.asked().is_empty() || timeout > TIMEOUT {
+        if !coordinator.requests().is_empty() || timeout > TIMEOUT {
             return (transaction, submitted.unwrap_err());
         }
         timeout *= 2;
@@ -314,13 +314,13 @@ async fn every_indefinite_answer_is_retried_with_the_same_id_and_branches() {
     let client = client_with(&[&address], Duration::from_secs(3));
     let (transaction, result) = submit(&client, TIMEOUT).await;
     assert_eq!(result.unwrap(), Decision::Commit);
-    let asked = coordinator.asked();
-    assert!(asked.len() >= attempts, "{} attempts", asked.len());
+    let requests = coordinator.requests();
+    assert!(requests.len() >= attempts, "{} attempts", requests.len());
     assert!(
-        asked.iter().all(|request| *request == asked[0]),
+        requests.iter().all(|request| *request == requests[0]),
         "every attempt is the same request"
     );
-    assert_eq!(asked[0].transaction, transaction.to_string());
+    assert_eq!(requests[0].transaction, transaction.to_string());
 }
 
 #[tokio::test]
@@ -337,7 +337,7 @@ async fn the_client_fails_over_from_a_node_that_is_down() {
     let (_port, gone) = closed_port();
     let (_, result) = submit(&client(&[&gone, &address]), TIMEOUT).await;
     assert_eq!(result.unwrap(), Decision::Commit);
-    assert_eq!(coordinator.asked().len(), 1);
+    assert_eq!(coordinator.requests().len(), 1);
 }
 
 #[tokio::test]
@@ -680,7 +680,7 @@ async fn a_request_over_the_message_limit_is_not_sent_and_other_calls_succeed() 
         error.is_definite() && error.to_string().contains("4194304"),
         "{error}"
     );
-    assert_eq!(coordinator.asked().len(), 1);
+    assert_eq!(coordinator.requests().len(), 1);
 }
 
 #[tokio::test]
@@ -697,7 +697,7 @@ async fn short_voting_timeouts_are_rounded_up_and_not_sent_as_the_default() {
         options.voting_timeout = asked;
         let client = Client::new(options, &TcpConnector::default()).unwrap();
         submit(&client, TIMEOUT).await.1.unwrap();
-        assert_eq!(coordinator.asked()[0].voting_timeout_ms, sent, "{asked:?}");
+        assert_eq!(coordinator.requests()[0].voting_timeout_ms, sent, "{asked:?}");
     }
 }
 
@@ -768,7 +768,7 @@ async fn a_premature_id_is_retried_until_the_timeout() {
         matches!(&error, SubmitError::Refused { reason: received, .. } if *received == reason),
         "{error}"
     );
-    assert!(error.is_definite() && coordinator.asked().len() > 1);
+    assert!(error.is_definite() && coordinator.requests().len() > 1);
 
     let unknown = Answer::Fail(Status::internal("proxy"));
     let (coordinator, address) = ScriptedCoordinator::start(std::iter::once(unknown).chain(forever())).await;
@@ -787,7 +787,7 @@ async fn the_next_call_fails_over_after_a_refusal() {
     for _ in 0..2 {
         submit(&client, TIMEOUT).await.1.unwrap_err();
     }
-    assert_eq!((one.asked().len(), other.asked().len()), (1, 1));
+    assert_eq!((one.requests().len(), other.requests().len()), (1, 1));
 }
 
 /// A client may lack permission for just one participant, so a single refusal must not move its other calls away from the leader.
@@ -803,7 +803,7 @@ async fn after_an_accepted_call_only_a_second_refusal_causes_failover() {
         let (_, decided) = submit(&client, TIMEOUT).await;
         assert_eq!(decided.is_ok(), is_accepted, "{decided:?}");
     }
-    assert_eq!((one.asked().len(), other.asked().len()), (5, 1));
+    assert_eq!((one.requests().len(), other.requests().len()), (5, 1));
 }
 
 #[tokio::test]
@@ -846,9 +846,12 @@ async fn an_idempotency_key_returns_its_transaction_and_an_unknown_outcome_names
         (transaction.to_string().as_str(), decision),
         ("018bcfe5-687b-7fff-bfff-ffffffffffff", Decision::Commit)
     );
-    let asked = coordinator.asked();
-    assert!(asked.iter().all(|request| *request == asked[0]), "{asked:?}");
-    assert_eq!(asked[0].idempotency_key, "order 4711");
+    let requests = coordinator.requests();
+    assert!(
+        requests.iter().all(|request| *request == requests[0]),
+        "{requests:?}"
+    );
+    assert_eq!(requests[0].idempotency_key, "order 4711");
 
     let (_silent, address) = ScriptedCoordinator::start([]).await;
     let received = client(&[&address])
@@ -983,7 +986,7 @@ async fn a_call_fails_before_its_timeout_if_no_node_accepts_the_client_certifica
     assert!(refused.to_string().contains("authority"), "{refused}");
     let (_, decided) = submit(&connect(&authority), TIMEOUT).await;
     assert_eq!(decided.unwrap(), Decision::Commit);
-    assert_eq!(coordinator.asked().len(), 1);
+    assert_eq!(coordinator.requests().len(), 1);
 }
 
 #[tokio::test]
@@ -1043,7 +1046,7 @@ async fn several_nodes_may_be_behind_one_address() {
     assert_eq!(decided.unwrap(), Decision::Commit);
     let (_, refused) = submit(&client, TIMEOUT).await;
     assert!(refused.unwrap_err().is_definite());
-    assert_eq!(coordinator.asked().len(), 6);
+    assert_eq!(coordinator.requests().len(), 6);
 }
 
 #[tokio::test]
@@ -1061,7 +1064,7 @@ async fn a_client_behind_a_load_balancer_leaves_a_node_without_a_leader_and_its_
     };
     let in_flight = async { assert_eq!(submit(&client, TIMEOUT).await.1.unwrap(), Decision::Commit) };
     tokio::join!(in_flight, fail_over);
-    assert_eq!(leader.asked().len(), 1);
+    assert_eq!(leader.requests().len(), 1);
 }
 
 #[tokio::test]
@@ -1121,5 +1124,5 @@ async fn plaintext_is_refused_only_if_no_node_accepts_it() {
         panic!("{refused}");
     };
     assert_eq!((*reason, message.as_str()), (ErrorReason::Malformed, "TLS only"));
-    assert_eq!((strict.asked().len(), other.asked().len()), (2, 2));
+    assert_eq!((strict.requests().len(), other.requests().len()), (2, 2));
 }
