@@ -96,9 +96,11 @@ impl Run {
             Action::Append { size, fill } => oracle.append(driver, vec![fill; size]),
             Action::AppendLazily { size, fill } => oracle.append_lazily(driver, vec![fill; size]),
             Action::TruncateAfter { part, size } => {
-                oracle.truncate_after(driver, oracle.part_of_all(part), vec![part; size]);
+                oracle.truncate_after(driver, oracle.position_at_fraction(part), vec![part; size]);
             }
-            Action::ReleaseBefore { part } => oracle.release_before(driver, oracle.part_of_all(part)),
+            Action::ReleaseBefore { part } => {
+                oracle.release_before(driver, oracle.position_at_fraction(part));
+            }
             Action::Step => end = driver.writer.step(),
             Action::Settle => end = driver.settle(),
             Action::Close => {

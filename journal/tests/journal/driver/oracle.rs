@@ -33,7 +33,7 @@ impl Oracle {
     }
 
     /// The position at `part`/255 of all appended records; 0 if there is none.
-    pub fn part_of_all(&self, part: u8) -> u64 {
+    pub fn position_at_fraction(&self, part: u8) -> u64 {
         self.entries.len() as u64 * u64::from(part) / 255
     }
 
