@@ -66,14 +66,14 @@ impl TestServer {
                 });
                 let mut stopping = this.stopping.subscribe();
                 let stopping = async move { _ = stopping.wait_for(|stopping| *stopping).await };
-                let carry_out = move |call| this.clone().carry_out(call);
-                Ok(answer::<Participants, _, _>(calls, stopping, carry_out))
+                let handler = move |call| this.clone().execute(call);
+                Ok(answer::<Participants, _, _>(calls, stopping, handler))
             }
             .boxed()
         })
     }
 
-    async fn carry_out(self, call: ParticipantCall) -> Result<ParticipantAnswer, Status> {
+    async fn execute(self, call: ParticipantCall) -> Result<ParticipantAnswer, Status> {
         self.may_answer.acquire().await.unwrap().forget();
         match call.message {
             ParticipantMessage::Commit(message) if message.participant.as_str() == "refused" => Err(
@@ -203,8 +203,8 @@ async fn a_stream_returns_the_same_errors_as_a_unary_call() {
 /// The answers to these calls, in order.
 async fn answers(calls: v1::ParticipantCalls) -> Vec<Result<u64, Status>> {
     let server = TestServer::new(calls.calls.len());
-    let carry_out = move |call| server.clone().carry_out(call);
-    let answers = answer::<Participants, _, _>(stream::iter([Ok(calls)]), pending(), carry_out);
+    let handler = move |call| server.clone().execute(call);
+    let answers = answer::<Participants, _, _>(stream::iter([Ok(calls)]), pending(), handler);
     let mut answers: Vec<_> = answers
         .map(|answers| Participants::unpack_answers(answers.unwrap()))
         .concat()
@@ -475,11 +475,11 @@ async fn a_stopping_server_sends_its_pending_answers_and_ends_the_stream() {
 #[tokio::test]
 async fn a_message_that_cannot_be_read_ends_the_stream_also_while_calls_are_pending() {
     let server = TestServer::new(0);
-    let carry_out = move |call| server.clone().carry_out(call);
+    let handler = move |call| server.clone().execute(call);
     let first = Participants::pack_calls(vec![(1, commit(1))]);
     let late = Status::deadline_exceeded("the request was not complete");
     let calls = stream::iter([Ok(first), Err(late)]);
-    let mut answers = answer::<Participants, _, _>(calls, pending(), carry_out);
+    let mut answers = answer::<Participants, _, _>(calls, pending(), handler);
     let ended = tokio::time::timeout(TIMEOUT, answers.next()).await.unwrap();
     let error = ended.unwrap().unwrap_err();
     // The first call has started, so the error must leave its outcome unknown.
@@ -520,8 +520,8 @@ async fn a_call_that_is_dropped_while_it_is_queued_is_not_sent() {
                 messages.lock().unwrap().push((calls.calls.len(), 0));
                 Ok(calls)
             });
-            let carry_out = move |call| server.clone().carry_out(call);
-            Ok(answer::<Participants, _, _>(calls, pending(), carry_out))
+            let handler = move |call| server.clone().execute(call);
+            Ok(answer::<Participants, _, _>(calls, pending(), handler))
         }
         .boxed()
     });
