@@ -10,7 +10,7 @@ use std::process::ExitCode;
 use bench::program_comparison::Comparison;
 use bench::{ClusterSettings, Plan, Storage, folder_on_disk, retention_cost, single_point, sql_comparison};
 use clap::Parser as _;
-use local_processes::{end_with_parent, open_log};
+use local_processes::{exit_with_parent, open_log};
 use serde::Serialize;
 use unanimo_coordinator::until_terminated;
 
@@ -46,7 +46,7 @@ fn main() -> ExitCode {
 
 /// Runs one process of the benchmark.
 async fn serve(command: Command) -> Result<(), AnyError> {
-    end_with_parent()?;
+    exit_with_parent()?;
     match command {
         Command::Coordinator { config, probe } => bench::serve_coordinator(&config, &probe).await?,
         Command::Bank(bank) => bench::serve_bank(bank.into()).await?,

@@ -253,14 +253,14 @@ async fn main() -> ExitCode {
 }
 
 async fn coordinator(config: PathBuf) -> Result<ExitCode, AnyError> {
-    local_processes::end_with_parent()?;
+    local_processes::exit_with_parent()?;
     let config = unanimo_coordinator::Config::load(&config)?;
     unanimo_coordinator::run(config, unanimo_coordinator::until_terminated()?).await?;
     Ok(ExitCode::SUCCESS)
 }
 
 async fn participant(arguments: StoreArguments) -> Result<ExitCode, AnyError> {
-    local_processes::end_with_parent()?;
+    local_processes::exit_with_parent()?;
     let config = StoreConfig {
         name: arguments.name.parse()?,
         cluster: CLUSTER.parse()?,
@@ -279,7 +279,7 @@ async fn participant(arguments: StoreArguments) -> Result<ExitCode, AnyError> {
 }
 
 async fn message_process(arguments: &messages::ProcessArguments) -> Result<ExitCode, AnyError> {
-    local_processes::end_with_parent()?;
+    local_processes::exit_with_parent()?;
     let ended = messages::run_process(arguments).await;
     ended.map_err(|error| error_chain(&*error))?;
     Ok(ExitCode::SUCCESS)

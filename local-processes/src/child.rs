@@ -70,7 +70,7 @@ impl ChildProcess {
             .args(words)
             .args(&self.program.arguments)
             .envs(options.environment.iter().cloned())
-            // The kernel closes this pipe when the parent exits, which makes the child exit (see `end_with_parent`).
+            // The kernel closes this pipe when the parent exits, which makes the child exit (see `exit_with_parent`).
             .stdin(Stdio::piped())
             .stdout(log.try_clone()?)
             .stderr(log)

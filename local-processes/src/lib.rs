@@ -2,7 +2,7 @@
 //!
 //! [`Processes`] starts programs by role, each with a log and a data folder, signals them, waits for them, and kills those still running
 //! when it is dropped. [`PortBlock`] reserves their ports, and [`NodeConfig`] is the configuration of a coordinator node. [`Certificates`]
-//! runs `unanimo cert` for a cluster. Usually a program runs its own executable as child processes: [`open_log`] and [`end_with_parent`]
+//! runs `unanimo cert` for a cluster. Usually a program runs its own executable as child processes: [`open_log`] and [`exit_with_parent`]
 //! are for its `main`, and [`run_example`] is the `main` of an example. An [`EventLog`] keeps the events that a process has recorded, even
 //! if the process is killed.
 //!
@@ -29,7 +29,7 @@ pub use child::{Program, StartOptions};
 pub use error::{ProcessError, ServerError};
 pub use event_log::EventLog;
 pub use node_config::NodeConfig;
-pub use own_program::{end_with_parent, open_log, run_example};
+pub use own_program::{exit_with_parent, open_log, run_example};
 pub use ports::{NoFreePorts, PortBlock};
 pub use process_tree::children_of;
 pub use processes::Processes;

@@ -39,7 +39,7 @@ async fn run_child<Role>(
     role: Role,
     serve: impl AsyncFnOnce(Role) -> Result<(), BoxError>,
 ) -> Result<ExitCode, BoxError> {
-    end_with_parent()?;
+    exit_with_parent()?;
     serve(role).await?;
     Ok(ExitCode::SUCCESS)
 }
@@ -81,7 +81,7 @@ pub fn open_log(is_child: bool) -> LogOutput {
 }
 
 /// Makes this process exit on EOF of its standard input, a pipe that the kernel closes when the parent exits.
-pub fn end_with_parent() -> io::Result<()> {
+pub fn exit_with_parent() -> io::Result<()> {
     let wait = || {
         let copied = io::copy(&mut io::stdin().lock(), &mut io::sink());
         tracing::info!(?copied, "parent exited; exiting");

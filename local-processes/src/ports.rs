@@ -7,11 +7,11 @@ use thiserror::Error;
 use tokio::net::TcpSocket;
 
 /// The range of all blocks: below the ephemeral ports of common systems.
-const FIRST: u16 = 10_000;
-const BEYOND: u16 = 30_000;
+const RANGE_START: u16 = 10_000;
+const RANGE_END: u16 = 30_000;
 /// Ports in a block. A listener on the first port reserves the whole block.
 const BLOCK: u16 = 25;
-const BLOCKS: u16 = (BEYOND - FIRST) / BLOCK;
+const BLOCKS: u16 = (RANGE_END - RANGE_START) / BLOCK;
 
 /// A block of ports. It is reserved as long as this value exists, because it listens on the block's first port.
 #[derive(Debug)]
@@ -22,7 +22,9 @@ pub struct PortBlock {
 
 /// Every block is in use.
 #[derive(Debug, Error)]
-#[error("no block of {BLOCK} free ports was found between {FIRST} and {BEYOND} on 127.0.0.1: {source}")]
+#[error(
+    "no block of {BLOCK} free ports was found between {RANGE_START} and {RANGE_END} on 127.0.0.1: {source}"
+)]
 pub struct NoFreePorts {
     /// Why the last attempt failed.
     source: io::Error,
@@ -38,7 +40,7 @@ impl PortBlock {
         let offset = std::process::id() % u32::from(BLOCKS);
         let mut failed = io::Error::other("no block was probed");
         for block in (0..BLOCKS).cycle().skip(offset as usize).take(BLOCKS.into()) {
-            match Self::claim_at(FIRST + block * BLOCK) {
+            match Self::claim_at(RANGE_START + block * BLOCK) {
                 Ok(ports) => return Ok(ports),
                 Err(source) => failed = source,
             }
@@ -48,7 +50,7 @@ impl PortBlock {
 
     /// Clones the listener, which keeps the ports of a dropped server reserved while a test checks them.
     #[cfg(test)]
-    pub(crate) fn claim_again(&self) -> io::Result<TcpListener> {
+    pub(crate) fn clone_listener(&self) -> io::Result<TcpListener> {
         self.claim.try_clone()
     }
 

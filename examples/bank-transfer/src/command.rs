@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use local_processes::{end_with_parent, open_log};
+use local_processes::{exit_with_parent, open_log};
 use tempfile::TempDir;
 use unanimo_coordinator::{export_metrics, until_terminated};
 
@@ -76,12 +76,12 @@ async fn run_subcommand(command: Command) -> Result<ExitCode, AnyError> {
             return conclude(run, interrupted, &progress, folder, false).await;
         }
         Command::Coordinator { config } => {
-            end_with_parent()?;
+            exit_with_parent()?;
             let config = unanimo_coordinator::Config::load(&config)?;
             unanimo_coordinator::run(config, until_terminated()?).await?;
         }
         Command::Bank(bank) => {
-            end_with_parent()?;
+            exit_with_parent()?;
             // The exporter starts first, because the participant registers its metrics with the recorder that is installed when it starts.
             let _exporter = match bank.metrics {
                 Some(address) => Some(export_metrics(address).await?),

@@ -147,8 +147,8 @@ impl Database {
     /// Restarts a killed server with its data, and waits until it accepts connections.
     pub async fn start_again(&self) -> Result<(), DatabaseError> {
         self.with_server(|server| match server {
-            Server::Postgres(server) => Ok(server.start_again()?),
-            Server::MariaDb(server) => Ok(server.start_again()?),
+            Server::Postgres(server) => Ok(server.restart()?),
+            Server::MariaDb(server) => Ok(server.restart()?),
         })
         .await
     }

@@ -5,7 +5,7 @@ use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
 
-use local_processes::{PortBlock, end_with_parent};
+use local_processes::{PortBlock, exit_with_parent};
 use tokio::net::TcpListener;
 use tokio::process::{Child, Command};
 use tokio::time::sleep;
@@ -27,7 +27,7 @@ pub(crate) async fn serve_as_child() {
     let Ok(value) = env::var(SHOP_VARIABLE) else {
         return;
     };
-    end_with_parent().unwrap();
+    exit_with_parent().unwrap();
     let (address, url) = value.split_once(' ').unwrap();
     let dialect = match url.starts_with("postgres") {
         true => Dialect::Postgres,

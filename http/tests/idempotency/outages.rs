@@ -59,7 +59,7 @@ async fn a_replayed_response_survives_a_database_crash() {
     shop.world.run(&format!("{set} 1")).await;
     assert_eq!(send(&processes[1], order(1, "succeed")).await, first);
 
-    block_in_place(|| server.start_again()).unwrap();
+    block_in_place(|| server.restart()).unwrap();
     assert_eq!(send(&processes[1], order(1, "succeed")).await, first);
     assert_eq!(shop.orders().await, [1, 1]);
 }
@@ -76,7 +76,7 @@ async fn a_response_survives_a_crash_despite_asynchronous_commits() {
     for number in 0..5 {
         answers.push(send(&process, order(number, "succeed")).await);
     }
-    block_in_place(|| server.start_again()).unwrap();
+    block_in_place(|| server.restart()).unwrap();
     for (number, answer) in (0..).zip(answers) {
         assert_eq!(send(&process, order(number, "succeed")).await, answer);
     }

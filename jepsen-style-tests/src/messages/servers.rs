@@ -32,14 +32,14 @@ impl Server {
         }
     }
 
-    fn start_again(&mut self) -> Result<(), ServerError> {
+    fn restart(&mut self) -> Result<(), ServerError> {
         match self {
-            Self::Postgres(server) => server.start_again(),
-            Self::RabbitMq(server) => server.start_again(),
-            Self::Nats(server) => server.start_again(),
-            Self::Redis(server) => server.start_again(),
-            Self::Kafka(server) => server.start_again(),
-            Self::Sqs(server) => server.start_again(),
+            Self::Postgres(server) => server.restart(),
+            Self::RabbitMq(server) => server.restart(),
+            Self::Nats(server) => server.restart(),
+            Self::Redis(server) => server.restart(),
+            Self::Kafka(server) => server.restart(),
+            Self::Sqs(server) => server.restart(),
         }
     }
 
@@ -94,7 +94,7 @@ impl SharedServer {
         let mut server = self.lock();
         server.kill()?;
         sleep(downtime);
-        server.start_again()
+        server.restart()
     }
 
     fn lock(&self) -> MutexGuard<'_, Server> {

@@ -49,7 +49,7 @@ impl KafkaServer {
         let mut server = Self::in_new_folder(folder, NoidaDb(python))?;
         let snapshot = fs::create_dir(folder.join(SNAPSHOT));
         system("create the server's folder", snapshot)?;
-        server.start_again()?;
+        server.restart()?;
         Ok(server)
     }
 }

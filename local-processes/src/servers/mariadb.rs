@@ -59,7 +59,7 @@ impl MariaDbServer {
         let mut server = Self::in_new_folder(folder, MariaDb(program))?;
         server.set(settings);
         server.create_system_tables()?;
-        server.start_again()?;
+        server.restart()?;
         Ok(server)
     }
 
@@ -161,19 +161,19 @@ mod tests {
         let address = server.address();
         server.kill().unwrap();
         assert!(!accepts_connections(&address));
-        server.start_again().unwrap();
+        server.restart().unwrap();
         assert!(accepts_connections(&address));
         server.stop().unwrap();
         assert_eq!(server.process(), None);
         let log = fs::read_to_string(server.log()).unwrap();
         assert!(log.trim_end().ends_with("Shutdown complete"), "{log}");
-        server.start_again().unwrap();
+        server.restart().unwrap();
         let error = MariaDbServer::start(&folder, &[]).unwrap_err();
         assert!(matches!(error, ServerError::System { .. }), "{error}");
         server.set(&[("no-such-setting", "1")]);
-        let error = server.start_again().unwrap_err();
+        let error = server.restart().unwrap_err();
         assert!(error.to_string().contains("no-such-setting"), "{error}");
-        let _claim = server.ports().claim_again().unwrap();
+        let _claim = server.ports().clone_listener().unwrap();
         drop(server);
         assert!(!accepts_connections(&address) && !folder.exists());
     }

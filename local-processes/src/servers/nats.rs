@@ -38,7 +38,7 @@ impl NatsServer {
         let mut server = Self::in_new_folder(folder, Nats(program))?;
         server.set(&[("jetstream", "{ store_dir: data }")]);
         server.set(settings);
-        server.start_again()?;
+        server.restart()?;
         Ok(server)
     }
 
@@ -61,7 +61,7 @@ mod tests {
         let address = server.address();
         server.kill().unwrap();
         assert!(TcpStream::connect(&address).is_err());
-        server.start_again().unwrap();
+        server.restart().unwrap();
         server.stop().unwrap();
         let log = fs::read_to_string(server.log()).unwrap();
         assert!(
@@ -73,9 +73,9 @@ mod tests {
             Err(ServerError::System { .. })
         ));
         server.set(&[("no_such_setting", "1")]);
-        let error = server.start_again().unwrap_err();
+        let error = server.restart().unwrap_err();
         assert!(error.to_string().contains("no_such_setting"), "{error}");
-        let _claim = server.ports().claim_again().unwrap();
+        let _claim = server.ports().clone_listener().unwrap();
         drop(server);
         assert!(TcpStream::connect(&address).is_err() && !folder.exists());
     }

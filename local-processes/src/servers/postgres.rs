@@ -118,7 +118,7 @@ impl PostgresServer {
         mut command: Command,
     ) -> Result<Self, ServerError> {
         run(program, command.arg("--pgdata").arg(self.data()))?;
-        self.start_again()?;
+        self.restart()?;
         Ok(self)
     }
 
@@ -247,16 +247,16 @@ mod tests {
         assert!(!children.is_empty());
         server.kill().unwrap();
         assert!(!is_running(first) && !children.iter().any(|child| is_running(*child)));
-        server.start_again().unwrap();
+        server.restart().unwrap();
         server.stop().unwrap();
         assert_eq!(server.process(), None);
         let log = fs::read_to_string(server.log()).unwrap();
         assert!(log.trim_end().ends_with("database system is shut down"), "{log}");
-        server.start_again().unwrap();
+        server.restart().unwrap();
         let error = PostgresServer::start(&folder, &[]).unwrap_err();
         assert!(matches!(error, ServerError::System { .. }), "{error}");
         server.set(&[("max_prepared_transactions", "many")]);
-        let error = server.start_again().unwrap_err();
+        let error = server.restart().unwrap_err();
         assert!(error.to_string().contains("max_prepared_transactions"), "{error}");
         drop(server);
         assert!(!folder.exists());

@@ -55,7 +55,7 @@ impl PrometheusServer {
             ("storage.tsdb.path", "data"),
             ("log.level", "warn"),
         ]);
-        server.start_again()?;
+        server.restart()?;
         Ok(server)
     }
 
@@ -91,7 +91,7 @@ mod tests {
         let address = server.address();
         assert!(server.get("/api/v1/rules").unwrap().contains("vector(1)"));
         assert_eq!(server.get("/api/v1/query?query=vector("), None);
-        let _claim = server.ports().claim_again().unwrap();
+        let _claim = server.ports().clone_listener().unwrap();
         drop(server);
         assert!(TcpStream::connect(&address).is_err() && !folder.exists());
     }

@@ -59,7 +59,7 @@ impl RabbitMqServer {
     /// Starts a server in this folder, which must not exist. Blocks for some seconds.
     pub fn start(folder: &Path) -> Result<Self, ServerError> {
         let mut server = Self::create(folder)?;
-        server.start_again()?;
+        server.restart()?;
         Ok(server)
     }
 
@@ -191,9 +191,9 @@ mod tests {
         server.stop().unwrap();
         assert!(!addresses.iter().any(listens));
         server.set(&[("no_such_setting", "1")]);
-        let error = server.start_again().unwrap_err();
+        let error = server.restart().unwrap_err();
         assert!(error.to_string().contains("no_such_setting"), "{error}");
-        let _claim = server.ports().claim_again().unwrap();
+        let _claim = server.ports().clone_listener().unwrap();
         drop(server);
         assert!(!addresses.iter().any(listens) && !folder.exists());
     }

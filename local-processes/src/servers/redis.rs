@@ -36,7 +36,7 @@ impl RedisServer {
         let mut server = Self::in_new_folder(folder, Redis(program))?;
         server.set(&[("save", ""), ("appendonly", "yes"), ("appendfsync", "always")]);
         server.set(settings);
-        server.start_again()?;
+        server.restart()?;
         Ok(server)
     }
 
@@ -77,7 +77,7 @@ mod tests {
         let address = server.address();
         server.kill().unwrap();
         assert!(TcpStream::connect(&address).is_err());
-        server.start_again().unwrap();
+        server.restart().unwrap();
         server.stop().unwrap();
         let log = fs::read_to_string(server.log()).unwrap();
         assert!(log.contains("Redis is now ready to exit"), "{log}");
@@ -86,9 +86,9 @@ mod tests {
             Err(ServerError::System { .. })
         ));
         server.set(&[("maxmemory", "much")]);
-        let error = server.start_again().unwrap_err();
+        let error = server.restart().unwrap_err();
         assert!(error.to_string().contains("maxmemory"), "{error}");
-        let _claim = server.ports().claim_again().unwrap();
+        let _claim = server.ports().clone_listener().unwrap();
         drop(server);
         assert!(TcpStream::connect(&address).is_err() && !folder.exists());
     }

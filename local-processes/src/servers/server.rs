@@ -93,7 +93,7 @@ impl<P: Product> Server<P> {
     }
 
     /// Starts a new, stopped or killed server with its data, and waits until it accepts connections. A running server is killed first.
-    pub fn start_again(&mut self) -> Result<(), ServerError> {
+    pub fn restart(&mut self) -> Result<(), ServerError> {
         self.kill()?;
         P::launch(self)
     }

@@ -57,7 +57,7 @@ impl SqsServer {
             ("TMPDIR", &files),
             ("LOG_LEVEL", "WARNING"),
         ]);
-        server.start_again()?;
+        server.restart()?;
         Ok(server)
     }
 }

@@ -131,9 +131,9 @@ impl Deployment {
         // Blocks only this thread, so that the customers continue.
         block_in_place(|| -> Result<(), BoxError> {
             match process {
-                Process::PostgreSql => self.postgres.start_again()?,
-                Process::MariaDb => self.mariadb.start_again()?,
-                Process::Nats => self.nats.start_again()?,
+                Process::PostgreSql => self.postgres.restart()?,
+                Process::MariaDb => self.mariadb.restart()?,
+                Process::Nats => self.nats.restart()?,
                 _ => {
                     self.processes.kill(process)?;
                     self.processes.start(process)?;

@@ -140,8 +140,8 @@ impl Database {
     /// Starts the server with its data, and waits until it accepts connections. If the server is still running, kills it first.
     pub fn start_again(&mut self) -> Result<(), DatabaseError> {
         match &mut self.server {
-            DatabaseServer::Postgres(server) => server.start_again()?,
-            DatabaseServer::MariaDb(server) => server.start_again()?,
+            DatabaseServer::Postgres(server) => server.restart()?,
+            DatabaseServer::MariaDb(server) => server.restart()?,
         }
         Ok(())
     }

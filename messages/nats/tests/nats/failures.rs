@@ -135,7 +135,7 @@ async fn errors_of_an_unusable_server_name_the_remedy() {
 
     let users = "{ users: [{ user: shop, password: right, permissions: { publish: { deny: orders } } }] }";
     server.set(&[("jetstream", "{ store_dir: data }"), ("authorization", users)]);
-    server.start_again().unwrap();
+    server.restart().unwrap();
     let url = |password: &str| format!("nats://shop:{password}@{}", server.address());
     let publisher = NatsPublisher::new(options(&url("wrong")));
     let (is_refused, reason) = refusal(&publisher, &message).await;

@@ -19,7 +19,7 @@ async fn nothing_confirmed_is_lost_or_out_of_order_when_the_server_is_killed() {
     let subscriber = NatsSubscriber::new(redelivering(&server.url()), topic, "billing");
     let restart = move || {
         server.kill().unwrap();
-        server.start_again().unwrap();
+        server.restart().unwrap();
     };
     promises::nothing_confirmed_is_lost_or_out_of_order_when_the_server_is_killed(
         topic, publisher, subscriber, restart,
@@ -38,7 +38,7 @@ async fn a_new_message_with_the_sequence_number_of_a_held_one_is_delivered() {
     let held = receive(&mut subscriber).await;
 
     server.set(&[("jetstream", "{ store_dir: empty }")]);
-    server.start_again().unwrap();
+    server.restart().unwrap();
     create_stream(&url, topic, Config::default()).await;
     publish(&NatsPublisher::new(options(&url)), &message(topic, "a", 2)).await;
     let new = receive_after_failures(&mut subscriber).await;

@@ -18,7 +18,7 @@ async fn a_changed_password_needs_no_restart() {
     let mut server = NatsServer::start(&fresh_folder(), &[]).unwrap();
     create_stream(&server.url(), "orders", Config::default()).await;
     server.set(&[("authorization", authorization("first one").as_str())]);
-    server.start_again().unwrap();
+    server.restart().unwrap();
     let url = format!("nats://shop@{}", server.address());
     let file = server.folder().join("password");
     fs::write(&file, "first one\n").unwrap();
@@ -32,7 +32,7 @@ async fn a_changed_password_needs_no_restart() {
     wait_for_delivery(&mut subscriber).await;
 
     server.set(&[("authorization", authorization("second").as_str())]);
-    server.start_again().unwrap();
+    server.restart().unwrap();
     let is_refused = |outcome: &Result<(), PublishError>| matches!(outcome, Err(PublishError::Unavailable { reason }) if reason.contains("refuses the user"));
     publish_until(&publisher, is_refused).await;
     wait_for_error(&mut subscriber, "refuses the user").await;
@@ -86,7 +86,7 @@ async fn tls_authenticates_servers_and_clients() {
         ),
     ] {
         server.set(&[("tls", tls.replace("VERIFY", verifies).as_str())]);
-        server.start_again().unwrap();
+        server.restart().unwrap();
         for (url, folder, expected) in cases {
             let error = publish(url, folder).await;
             let is_expected = expected.map_or(error.is_empty(), |text| error.contains(text));

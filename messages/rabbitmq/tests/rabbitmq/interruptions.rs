@@ -63,7 +63,7 @@ async fn nothing_is_lost_when_the_server_is_killed() {
         let before = *progressed.wait_for(|count| *count >= 500).await.unwrap();
         let restarted = spawn_blocking(move || {
             server.kill().unwrap();
-            server.start_again().unwrap();
+            server.restart().unwrap();
             server
         });
         let server = restarted.await.unwrap();

@@ -23,7 +23,7 @@ pub(crate) static SERVER: LazyLock<RwLock<RabbitMqServer>> = LazyLock::new(|| {
         ("ssl_options.certfile", &file("server.crt")),
         ("ssl_options.keyfile", &file("server.key")),
     ]);
-    server.start_again().unwrap();
+    server.restart().unwrap();
     RwLock::new(server)
 });
 

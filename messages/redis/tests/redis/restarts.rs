@@ -15,7 +15,7 @@ async fn nothing_confirmed_is_lost_or_out_of_order_when_the_server_is_killed() {
     let subscriber = RedisSubscriber::new(redelivering(&server.url()), topic, "billing");
     let restart = move || {
         server.kill().unwrap();
-        server.start_again().unwrap();
+        server.restart().unwrap();
     };
     promises::nothing_confirmed_is_lost_or_out_of_order_when_the_server_is_killed(
         topic, publisher, subscriber, restart,

@@ -26,7 +26,7 @@ async fn a_changed_password_needs_no_restart() {
     wait_for_delivery(&mut subscriber).await;
 
     server.set(&[("requirepass", "second")]);
-    server.start_again().unwrap();
+    server.restart().unwrap();
     let is_refused = |outcome: &Result<(), PublishError>| matches!(outcome, Err(PublishError::Unavailable { reason }) if reason.contains("refuses the user"));
     publish_until(&publisher, is_refused).await;
     wait_for_error(&mut subscriber, "refuses the user").await;
@@ -59,7 +59,7 @@ async fn a_failed_login_names_its_cause_without_the_password() {
     assert!(!is_permanent && reason.contains("maxclients"), "{reason}");
 
     server.set(&[("rename-command AUTH", "LOGIN")]);
-    server.start_again().unwrap();
+    server.restart().unwrap();
     let (is_permanent, reason) = refusal(&server).await;
     assert!(
         is_permanent && reason.contains("answered AUTH with ERR"),
@@ -119,7 +119,7 @@ async fn tls_verifies_server_and_client_certificates() {
         ),
     ] {
         server.set(&[("tls-auth-clients", clients)]);
-        server.start_again().unwrap();
+        server.restart().unwrap();
         for (url, folder, expected) in cases {
             let error = publish(url, folder).await;
             let is_expected = expected.map_or(error.is_empty(), |text| error.contains(text));

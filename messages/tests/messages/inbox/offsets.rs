@@ -156,6 +156,6 @@ async fn a_reader_resumes_only_after_effects_that_survive_a_crash() {
     world.run(&format!("{set} 1")).await;
 
     assert_eq!(store.resume_at(LOG).await.unwrap(), Some(6));
-    block_in_place(|| server.start_again()).unwrap();
+    block_in_place(|| server.restart()).unwrap();
     assert_eq!(store.resume_at(LOG).await.unwrap(), Some(6));
 }

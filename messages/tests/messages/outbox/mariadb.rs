@@ -93,7 +93,7 @@ async fn a_crash_undoes_no_transaction_whose_message_was_sent() {
         .unwrap();
     timeout(TIMEOUT, broker.has_message.notified()).await.unwrap();
     relay.stop().await;
-    broker.server.lock().unwrap().start_again().unwrap();
+    broker.server.lock().unwrap().restart().unwrap();
     let committed = "select count(*) from unanimo_outbox";
     assert_eq!(world.connect().await.number(committed).await, 1);
 }

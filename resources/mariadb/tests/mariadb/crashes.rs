@@ -31,7 +31,7 @@ async fn a_killed_server_keeps_its_promises() {
     assert!(matches!(error, ResourceError::Unavailable { .. }), "{error}");
     let error = xa.prepare(transaction(5), take_lamp()).await.unwrap_err();
     assert!(matches!(error, ResourceError::Unavailable { .. }), "{error}");
-    server.start_again().unwrap();
+    server.restart().unwrap();
     // Commits first in this run, which still has the branches in memory, and then in the next run, which does not.
     commit(&reserving, 1, a.clone()).await;
     commit(&xa, 3, c.clone()).await;
@@ -68,7 +68,7 @@ async fn a_commit_succeeds_after_its_connection_id_is_reused() {
     let xa = world.xa().await;
     let redo = yes(&xa, 1, take_lamp()).await;
     server.kill().unwrap();
-    server.start_again().unwrap();
+    server.restart().unwrap();
     let mut others = Vec::new();
     for _ in 0..60 {
         others.push(world.connect().await);
@@ -98,7 +98,7 @@ async fn rows_that_are_only_locked_are_free_after_a_crash() {
     };
     assert_eq!((is_free("lamp").await, is_free("sofa").await), (false, false));
     server.kill().unwrap();
-    server.start_again().unwrap();
+    server.restart().unwrap();
     assert_eq!((is_free("lamp").await, is_free("sofa").await), (true, false));
 }
 
@@ -127,7 +127,7 @@ async fn an_abort_survives_a_crash_of_the_server() {
         }
         abort(&xa, 1, Some(redo)).await;
         server.kill().unwrap();
-        server.start_again().unwrap();
+        server.restart().unwrap();
         assert_eq!(world.xa().await.prepared().await.unwrap(), [], "{is_detached}");
     }
 }
@@ -144,7 +144,7 @@ async fn a_repeated_cancel_makes_the_first_one_durable() {
             true => reserving.settle(transaction(1), Settlement::Abort).await.unwrap(),
             false => abort(&reserving, 1, Some(redo)).await,
         }
-        server.start_again().unwrap();
+        server.restart().unwrap();
         assert_eq!(
             world.reserving().await.prepared().await.unwrap(),
             [],
@@ -159,7 +159,7 @@ async fn a_start_makes_the_rollbacks_of_the_previous_run_durable() {
     let world = World::at(&server.url(""), "rolled_back").await;
     yes(&world.xa().await, 1, take_lamp()).await;
     // The restart detaches the branch from its connection.
-    server.start_again().unwrap();
+    server.restart().unwrap();
     let (next, mut connection) = (world.xa().await, world.connect().await);
     let recover = connection.query_first("xa recover format = 'SQL'").await;
     let (_, _, _, branch): (i64, usize, usize, String) = recover.unwrap().unwrap();
@@ -169,7 +169,7 @@ async fn a_start_makes_the_rollbacks_of_the_previous_run_durable() {
         .await
         .unwrap();
     assert_eq!(next.prepared().await.unwrap(), []);
-    server.start_again().unwrap();
+    server.restart().unwrap();
     assert_eq!(world.xa().await.prepared().await.unwrap(), []);
 }
 
@@ -181,7 +181,7 @@ async fn a_repeated_release_makes_the_first_one_durable() {
     assert_eq!(holds.hold(&cart, take_lamp(), HOUR).await.unwrap(), Vote::Yes);
     world.run(&unflushed("delete from unanimo_holds")).await;
     assert!(holds.release(&cart).await.unwrap());
-    server.start_again().unwrap();
+    server.restart().unwrap();
     let left: Vec<String> = world
         .connect()
         .await
@@ -201,7 +201,7 @@ async fn a_sync_of_the_shared_journal_makes_earlier_commits_durable() {
     journal.confirm(generation, None).await.unwrap();
     world.run(&unflushed("insert into sold values ('lamp')")).await;
     journal.sync().await.unwrap();
-    server.start_again().unwrap();
+    server.restart().unwrap();
     assert_eq!(world.lamps().await, (20, 1));
 }
 
@@ -211,15 +211,15 @@ async fn assert_each_step_is_durable<M: ResourceManager>(
     start: impl AsyncFn() -> M,
 ) {
     let redo = yes(&start().await, 1, take_lamp()).await;
-    server.start_again().unwrap();
+    server.restart().unwrap();
     assert_eq!(start().await.prepared().await.unwrap().len(), 1);
     commit(&start().await, 1, redo).await;
-    server.start_again().unwrap();
+    server.restart().unwrap();
     let manager = start().await;
     assert_eq!(manager.prepared().await.unwrap().len(), 0);
     // The run that has made a promise commits it with other statements.
     commit(&manager, 2, yes(&manager, 2, take_lamp()).await).await;
-    server.start_again().unwrap();
+    server.restart().unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]

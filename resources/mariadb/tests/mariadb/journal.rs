@@ -40,13 +40,13 @@ async fn a_stale_database_backup_is_refused() {
     assert!(copied.success());
 
     // A restart with the same data does not stop the participant.
-    server.start_again().unwrap();
+    server.restart().unwrap();
     take_lamps(&shop, "copied", 3).await;
     wait_for_promises(&world, "copied", 0).await;
     server.kill().unwrap();
     std::fs::remove_dir_all(&data).unwrap();
     std::fs::rename(&copy, &data).unwrap();
-    server.start_again().unwrap();
+    server.restart().unwrap();
     let reason = stop_reason(&process).await;
     assert!(matches!(reason, StopReason::Outdated { .. }), "{reason}");
     process.kill();
@@ -77,7 +77,7 @@ async fn a_promise_outlives_a_restart_of_the_server() {
     );
     wait_for_promises(&world, "restarted", 1).await;
     server.kill().unwrap();
-    server.start_again().unwrap();
+    server.restart().unwrap();
     commit(sofas).await;
     // The Yes is from a generation before the server's restart, so the leader requests the vote again.
     assert_eq!(submitted.await.unwrap().unwrap(), Decision::Commit);

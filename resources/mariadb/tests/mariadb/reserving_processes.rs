@@ -463,7 +463,7 @@ async fn a_repeated_manual_abort_makes_the_first_one_durable() {
             .await
             .unwrap();
     }
-    server.start_again().unwrap();
+    server.restart().unwrap();
     let waiting = "select count(waiting_since) from unanimo_promises";
     assert_eq!(world.rows::<i64>(waiting).await, [0]);
 }

@@ -98,7 +98,7 @@ async fn wrong_settings_are_reported_with_their_remedies() {
     drop(manager);
 
     server.set(&[("version", "8.0.36")]);
-    server.start_again().unwrap();
+    server.restart().unwrap();
     let error = refused(world.options()).await.to_string();
     assert!(error.contains("not MariaDB; its version is 8.0.36"), "{error}");
 }

@@ -34,21 +34,21 @@ async fn a_killed_server_keeps_its_promises() {
     server.kill().unwrap();
     let error = manager.prepare(transaction(3), take_lamp()).await.unwrap_err();
     assert!(matches!(error, ResourceError::Unavailable { .. }), "{error}");
-    server.start_again().unwrap();
+    server.restart().unwrap();
     commit(&manager, 1, sold).await;
     manager.abort(transaction(2), None).await.unwrap();
     let client = connect(&stock.url).await;
     assert_eq!(World { client, ..stock }.lamps().await, (19, 1));
 
     server.set(&[("max_prepared_transactions", "20")]);
-    server.start_again().unwrap();
+    server.restart().unwrap();
     let postgres = world.start().await;
     let first = yes(&postgres, 1, take_seat(1)).await;
     let second = yes(&postgres, 2, take_seat(2)).await;
     server.kill().unwrap();
     let error = postgres.prepare(transaction(3), take_seat(3)).await.unwrap_err();
     assert!(matches!(error, ResourceError::Unavailable { .. }), "{error}");
-    server.start_again().unwrap();
+    server.restart().unwrap();
     // Commits first in this run, which still has the branches in memory, and then in the next run, which does not.
     commit(&postgres, 1, first.clone()).await;
     let restarted = world.start().await;
@@ -64,7 +64,7 @@ async fn a_killed_server_keeps_its_promises() {
 
     server.kill().unwrap();
     fs::write(server.folder().join("data/standby.signal"), "").unwrap();
-    server.start_again().unwrap();
+    server.restart().unwrap();
     let error = Postgres::connect_with(world.options())
         .await
         .err()

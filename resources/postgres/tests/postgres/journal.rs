@@ -54,7 +54,7 @@ async fn a_stale_database_backup_is_refused() {
     assert!(copied.success());
 
     // A restart with the same data does not stop the participant.
-    server.start_again().unwrap();
+    server.restart().unwrap();
     take_seats(&shop, "copied", 4..7).await;
     let client = connect(&world.url).await;
     let position = "select max(position) from unanimo_participants";
@@ -67,7 +67,7 @@ async fn a_stale_database_backup_is_refused() {
     server.kill().unwrap();
     std::fs::remove_dir_all(&data).unwrap();
     std::fs::rename(&copy, &data).unwrap();
-    server.start_again().unwrap();
+    server.restart().unwrap();
     let reason = why_stopped(&process).await;
     assert!(matches!(reason, StopReason::Outdated { .. }), "{reason}");
     process.kill();
@@ -153,7 +153,7 @@ async fn a_promise_outlives_a_restart_of_the_server() {
     let submitted = submit(&shop, &[("restarted", &seat(1)), ("elsewhere", &slow)]);
     wait_for_prepared(&world, "restarted", 1).await;
     server.kill().unwrap();
-    server.start_again().unwrap();
+    server.restart().unwrap();
     elsewhere
         .client
         .batch_execute("select pg_advisory_unlock(81)")
