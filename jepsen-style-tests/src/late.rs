@@ -146,7 +146,7 @@ impl Reaction {
     }
 
     /// The reply, for summaries.
-    pub fn word(&self) -> String {
+    pub fn label(&self) -> String {
         match self {
             Self::Yes => "yes".to_owned(),
             Self::ReadOnly => "read only".to_owned(),

@@ -22,7 +22,7 @@ use crate::report::RunResult;
 use crate::workload::{Executor, ExecutorError, Workload};
 
 /// Timeout of the cluster's start.
-const START: Duration = Duration::from_secs(60);
+const START_TIMEOUT: Duration = Duration::from_secs(60);
 /// Time without faults at the start and the end of a run.
 const QUIET: Duration = Duration::from_secs(3);
 /// Timeout of a client's operation.
@@ -185,20 +185,21 @@ async fn run_in_namespace(
         plan.layout,
         settings,
     )?;
-    cluster.wait_for_leader(START).await?;
+    cluster.wait_for_leader(START_TIMEOUT).await?;
     let history_file = plan.folder.join("history.jsonl");
     // The history begins after the opening transactions.
     let opening = plan.workload.opening(plan.layout);
     open(&cluster, &data, &opening).await?;
     let recorder = Recorder::create(&history_file)?;
-    let executor = Executor::new(&cluster, recorder.clone(), TIMEOUT)?.following(cluster.follow());
+    let executor =
+        Executor::new(&cluster, recorder.clone(), TIMEOUT)?.with_membership_changes(cluster.follow());
     let stop = Arc::new(AtomicBool::new(false));
     let clients = start_clients(&plan, &executor, &recorder, &stop);
-    let (faults, mut problems) = disturb(&mut plan, &mut cluster, &recorder).await;
+    let (faults, mut problems) = inject_faults(&mut plan, &mut cluster, &recorder).await;
     stop.store(true, Ordering::Relaxed);
     clients.join_all().await;
     // Retried, because branches in doubt keep their locks until they have inquired.
-    if let Some(call) = plan.workload.at_the_end(plan.layout)
+    if let Some(call) = plan.workload.final_call(plan.layout)
         && !retry_until_committed(&executor, &recorder, &call).await
     {
         problems.push(FINAL_CALL_BLOCKED.to_owned());
@@ -277,7 +278,7 @@ fn take_unavailable(faults: &mut Vec<Box<dyn Fault>>) -> Vec<String> {
 /// Commits the opening balances, one transaction at each participant.
 async fn open(cluster: &Cluster, data: &Path, opening: &[Step]) -> Result<(), RunError> {
     let scratch = Recorder::create(&data.join("opening.jsonl"))?;
-    let executor = Executor::new(cluster, scratch.clone(), START)?;
+    let executor = Executor::new(cluster, scratch.clone(), START_TIMEOUT)?;
     for name in cluster.layout().names() {
         let steps: Vec<Step> = opening
             .iter()
@@ -331,7 +332,7 @@ fn start_clients(
         clients.spawn(async move {
             let mut process = recorder.new_process();
             while !stop.load(Ordering::Relaxed) {
-                if let Err(error) = executor.keep_up() {
+                if let Err(error) = executor.refresh_membership() {
                     tracing::error!(%error, "cannot update a client's list of nodes");
                 }
                 process = executor.turn(process, work.as_mut()).await;
@@ -343,7 +344,7 @@ fn start_clients(
 
 /// Retries a call until it commits. Returns false after a timeout.
 async fn retry_until_committed(executor: &Executor, recorder: &Recorder, call: &Call) -> bool {
-    let deadline = Instant::now() + START;
+    let deadline = Instant::now() + START_TIMEOUT;
     let mut process = recorder.new_process();
     loop {
         let answer;
@@ -368,7 +369,7 @@ struct FaultInjector {
 
 /// Injects the faults in sequence until the deadline has passed and each was injected once. The first and the last seconds of a run
 /// (`QUIET`) have no fault.
-async fn disturb(
+async fn inject_faults(
     plan: &mut Plan,
     cluster: &mut Cluster,
     recorder: &Recorder,
@@ -434,7 +435,7 @@ impl FaultInjector {
             }
         };
         let in_force_ns = self.now();
-        tokio::time::sleep(fault.lasts(random)).await;
+        tokio::time::sleep(fault.draw_duration(random)).await;
         let ended = fault.end(cluster).await;
         let ended_ns = self.now();
         let healed = cluster.take_healed().map(|at| self.since(at));
@@ -479,7 +480,7 @@ impl FaultInjector {
                         false => self.problems.push(format!("{when}: {error}, {UNEXPLAINED}")),
                     }
                 }
-                cluster.wait_until_healthy(START).await
+                cluster.wait_until_healthy(START_TIMEOUT).await
             }
             Err(error) => Err(error),
         };

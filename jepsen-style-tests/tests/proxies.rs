@@ -10,7 +10,7 @@ use jepsen_style_tests::cluster::{Cluster, Layout, Member};
 use jepsen_style_tests::network::{Host, Link, Rule};
 
 /// Timeout of an election.
-const ELECTION: Duration = Duration::from_secs(60);
+const LEADER_TIMEOUT: Duration = Duration::from_secs(60);
 
 fn node(node: u64) -> Host {
     Host::Member(Member::Coordinator(node))
@@ -36,11 +36,11 @@ async fn a_leader_without_a_quorum_is_replaced_though_clients_reach_it() {
     };
     let executable = Path::new(env!("CARGO_BIN_EXE_jepsen-style-tests"));
     let mut cluster = Cluster::start(executable, folder.path(), layout).unwrap();
-    let old = cluster.wait_for_leader(ELECTION).await.unwrap();
+    let old = cluster.wait_for_leader(LEADER_TIMEOUT).await.unwrap();
     let links = links_of(old);
     let before = cluster.network().counts(&links);
     cluster.network().set(&links, Rule::cut());
-    let deadline = Instant::now() + ELECTION;
+    let deadline = Instant::now() + LEADER_TIMEOUT;
     let new = loop {
         match cluster.leader().await {
             Some(leader) if leader != old => break leader,
@@ -58,11 +58,11 @@ async fn a_leader_without_a_quorum_is_replaced_though_clients_reach_it() {
         assert!(Instant::now() < deadline, "{counts}");
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
-    let reached = cluster.wait_for_status(old, ELECTION).await;
+    let reached = cluster.wait_for_status(old, LEADER_TIMEOUT).await;
     assert!(
         reached.is_some(),
         "clients do not reach c{old} while c{new} leads"
     );
     cluster.network().set(&links, Rule::default());
-    cluster.wait_until_healthy(ELECTION).await.unwrap();
+    cluster.wait_until_healthy(LEADER_TIMEOUT).await.unwrap();
 }

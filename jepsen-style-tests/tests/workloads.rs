@@ -21,7 +21,7 @@ const LAYOUT: Layout = Layout {
 /// Timeout of every awaited condition.
 const DEADLINE: Duration = Duration::from_secs(60);
 /// Timeout of a whole workload, with room for requests that a stall of the machine delays.
-const LOAD: Duration = Duration::from_secs(180);
+const LOAD_TIMEOUT: Duration = Duration::from_secs(180);
 /// Timeout of a client's operation. It has to suffice on the slowest machine, because an unknown outcome fails the test. A call to a
 /// participant gets a fifth of this time, which still outlasts a disk stall.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -42,7 +42,7 @@ async fn every_workload_mostly_commits_and_no_outcome_is_unknown() {
         open(&cluster, &opening, workload.opening(LAYOUT)).await;
         let path = folder.path().join(format!("{}.jsonl", workload.name()));
         let before = epoch(&cluster).await;
-        let history = timeout(LOAD, history(&cluster, &path, workload.as_ref())).await;
+        let history = timeout(LOAD_TIMEOUT, history(&cluster, &path, workload.as_ref())).await;
         let had_election = epoch(&cluster).await != before;
         judge(workload.name(), &history.unwrap(), had_election);
     }

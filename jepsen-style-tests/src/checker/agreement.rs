@@ -47,7 +47,7 @@ impl Checker for Agreement {
             }
         }
         compare_journals(&journals, &transactions, &mut findings);
-        needs::something(&mut findings, "transactions");
+        needs::nonzero_count(&mut findings, "transactions");
         findings
     }
 }

@@ -55,7 +55,7 @@ impl Checker for Availability {
             check_progress(fault, case, &commits, &mut findings);
         }
         check_recovery(case, &commits, &mut findings);
-        needs::something(&mut findings, "recoveries");
+        needs::nonzero_count(&mut findings, "recoveries");
         findings
     }
 }

@@ -52,7 +52,7 @@ impl Checker for Conservation {
                     .collect();
                 let is_audit = !accounts.is_empty() && asks.is_superset(&accounts);
                 asked += u64::from(is_audit);
-                if attempt.kind() != Kind::Ok || transaction.fate() != LikelyOutcome::Committed {
+                if attempt.kind() != Kind::Ok || transaction.outcome() != LikelyOutcome::Committed {
                     continue;
                 }
                 let read: BTreeMap<Account<'_>, i64> = steps.iter().filter_map(number_read).collect();
@@ -75,7 +75,7 @@ impl Checker for Conservation {
             findings.miss(format!("none of {asked} audits committed"));
         }
         check_final_state(case, &accounts, total, &floors, &mut findings);
-        needs::something(&mut findings, "accounts");
+        needs::nonzero_count(&mut findings, "accounts");
         findings
     }
 }

@@ -70,7 +70,7 @@ impl Checker for Durability {
                 ));
             }
         }
-        needs::something(&mut findings, "acknowledged");
+        needs::nonzero_count(&mut findings, "acknowledged");
         findings
     }
 }

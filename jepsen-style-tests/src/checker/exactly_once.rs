@@ -70,8 +70,8 @@ impl Checker for ExactlyOnce {
             let is_conclusive = |name: &&&str| present.contains(**name) && !unresolved.contains(**name);
             judge(*tx, transaction, applied, is_conclusive, &mut findings);
         }
-        needs::something(&mut findings, "transactions");
-        needs::something(&mut findings, "effects");
+        needs::nonzero_count(&mut findings, "transactions");
+        needs::nonzero_count(&mut findings, "effects");
         findings
     }
 }
@@ -95,7 +95,7 @@ fn judge(
         );
         return;
     }
-    if transaction.fate() != LikelyOutcome::Committed {
+    if transaction.outcome() != LikelyOutcome::Committed {
         return;
     }
     findings.count("committed", 1);

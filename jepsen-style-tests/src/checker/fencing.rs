@@ -44,7 +44,7 @@ impl Checker for Fencing {
             let Some(judged) = judge(answers) else { continue };
             judged.note(answers, &mut findings);
         }
-        needs::something(&mut findings, "starts");
+        needs::nonzero_count(&mut findings, "starts");
         findings
     }
 }

@@ -85,7 +85,7 @@ impl Checker for HonestUnknowns {
             .filter_map(|what| findings.counted.get(*what))
             .sum();
         findings.count("replies", replies);
-        needs::something(&mut findings, "replies");
+        needs::nonzero_count(&mut findings, "replies");
         findings
     }
 }

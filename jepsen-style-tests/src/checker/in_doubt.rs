@@ -96,7 +96,7 @@ impl Checker for InDoubtTime {
             findings.count(percentile, ms);
         }
         if !clocks_moved {
-            needs::something(&mut findings, "branches");
+            needs::nonzero_count(&mut findings, "branches");
         }
         findings
     }

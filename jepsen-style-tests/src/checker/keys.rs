@@ -73,7 +73,7 @@ impl Checker for Keys {
         if unnamed.undetermined > 0 {
             findings.miss("the retention of keys");
         }
-        needs::something(&mut findings, "repetitions");
+        needs::nonzero_count(&mut findings, "repetitions");
         findings
     }
 }
@@ -122,7 +122,7 @@ fn check_one_transaction(
         let committed = transactions
             .known
             .get(tx)
-            .is_some_and(|known| known.fate() == LikelyOutcome::Committed);
+            .is_some_and(|known| known.outcome() == LikelyOutcome::Committed);
         committed || applied.contains(tx)
     };
     let effects: BTreeSet<Tx> = all.into_iter().filter(happened).collect();

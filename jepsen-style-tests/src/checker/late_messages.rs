@@ -72,7 +72,7 @@ impl Checker for LateMessages {
             let Some(judged) = judge(answers) else { continue };
             judged.note(answers, &mut findings);
         }
-        needs::something(&mut findings, "ended branches");
+        needs::nonzero_count(&mut findings, "ended branches");
         findings
     }
 }

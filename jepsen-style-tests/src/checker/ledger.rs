@@ -37,7 +37,7 @@ impl Checker for Ledger {
                 findings.violate("cell_lost", what, None);
             }
         }
-        needs::something(&mut findings, "cells");
+        needs::nonzero_count(&mut findings, "cells");
         findings
     }
 }

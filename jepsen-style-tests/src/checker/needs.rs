@@ -72,7 +72,7 @@ pub(super) fn nodes(case: &Case<'_>, findings: &mut Findings) -> Vec<u64> {
 }
 
 /// Records missing evidence if a checker that applies has checked nothing.
-pub(super) fn something(findings: &mut Findings, what: &str) {
+pub(super) fn nonzero_count(findings: &mut Findings, what: &str) {
     if findings.counted.get(what).copied().unwrap_or_default() == 0 {
         findings.miss(format!("there were no {what} to check"));
     }

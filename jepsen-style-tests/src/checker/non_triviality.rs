@@ -6,7 +6,7 @@ use super::quiet::{Disturbances, MS};
 use super::transactions::{Attempt, Transaction, Transactions, same_request};
 use super::{Case, Checker, Findings, needs};
 use crate::history::{Call, Kind, Step};
-use crate::store::{LOCKED, TOO_LITTLE};
+use crate::store::{INSUFFICIENT_BALANCE, LOCKED};
 
 /// Covers operations that started and completed without a fault. Excluded are refusals by a store's own rules, requested
 /// aborts, retries, and operations cancelled by their client, whose error contains `went away`. Retries under an idempotency key do count,
@@ -17,7 +17,7 @@ pub(super) struct NonTriviality;
 /// Grace period after a fault.
 const SETTLE_MS: u64 = 2_000;
 /// At most one operation in this many may fail.
-const ONE_IN: u64 = 1000;
+const OPERATIONS_PER_ALLOWED_FAILURE: u64 = 1000;
 /// Given at least this many undisturbed operations, one has to commit, even if the stores had valid reasons for every refusal.
 const MIN_SAMPLE: u64 = 20;
 
@@ -70,7 +70,7 @@ impl Checker for NonTriviality {
         findings.count("failed", failed.len() as u64);
         let total = committed + failed.len() as u64;
         findings.count("quiet operations", total + refused);
-        if failed.len() as u64 * ONE_IN > total {
+        if failed.len() as u64 * OPERATIONS_PER_ALLOWED_FAILURE > total {
             for attempt in &failed {
                 let what = format!("failed without a fault: {}", reason(attempt));
                 findings.violate("failed_for_nothing", what, Some(attempt.line()));
@@ -80,7 +80,7 @@ impl Checker for NonTriviality {
             let what = format!("without a fault none of {} operations committed", total + refused);
             findings.violate("nothing_commits", what, None);
         }
-        needs::something(&mut findings, "quiet operations");
+        needs::nonzero_count(&mut findings, "quiet operations");
         findings
     }
 }
@@ -128,7 +128,7 @@ fn classify(
         Some(key) => excluded_keys.contains(key),
         None => transaction.attempts.len() > 1,
     };
-    if reason.contains(LOCKED) || reason.contains(TOO_LITTLE) {
+    if reason.contains(LOCKED) || reason.contains(INSUFFICIENT_BALANCE) {
         AttemptResult::Refused
     } else if to_be_aborted || is_excluded || attempt.was_cancelled() {
         AttemptResult::Excluded
@@ -169,7 +169,7 @@ mod tests {
         let mut run = SyntheticRun::new();
         run.commit(tx(1), transfer(1));
         run.fail(Some(tx(2)), transfer(1), no(LOCKED));
-        run.fail(Some(tx(3)), transfer(1), no(TOO_LITTLE));
+        run.fail(Some(tx(3)), transfer(1), no(INSUFFICIENT_BALANCE));
         run.info(Some(tx(4)), transfer(1));
         run.history.events.last_mut().unwrap().error = Some("the client went away".to_owned());
         run.info(Some(tx(5)), transfer(1));

@@ -67,7 +67,7 @@ impl Checker for PanicFreedom {
                 }
             }
         }
-        needs::something(&mut findings, "logs");
+        needs::nonzero_count(&mut findings, "logs");
         findings
     }
 }

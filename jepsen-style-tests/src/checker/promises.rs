@@ -34,7 +34,7 @@ impl Checker for Promises {
                 findings.violate("acknowledged_commit_lost", what, None);
             }
         }
-        needs::something(&mut findings, "yes");
+        needs::nonzero_count(&mut findings, "yes");
         findings
     }
 }

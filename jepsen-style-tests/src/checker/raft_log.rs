@@ -40,7 +40,7 @@ impl Checker for RaftLog {
         for what in &logs.disagree {
             findings.violate("logs_disagree", what, None);
         }
-        needs::something(&mut findings, "entries");
+        needs::nonzero_count(&mut findings, "entries");
         findings
     }
 }

@@ -31,7 +31,7 @@ impl Checker for Register {
             findings.count("registers", 1);
             judge(*tx, transaction, all_ids_known, case, &mut findings);
         }
-        needs::something(&mut findings, "answers");
+        needs::nonzero_count(&mut findings, "answers");
         findings
     }
 }

@@ -39,7 +39,7 @@ impl ReplyClass {
         let what = match self {
             Self::Same => "late answers: the same".to_owned(),
             Self::NewPromise => "late answers: promised again after a restart".to_owned(),
-            Self::Refused => format!("late answers: {}", answers.answer.word()),
+            Self::Refused => format!("late answers: {}", answers.answer.label()),
             Self::NoReply => "late answers: none".to_owned(),
             Self::Violation(kind) => {
                 let about = answers
@@ -49,7 +49,7 @@ impl ReplyClass {
                     "{} answered {} times {:?} to {}{about}, which arrived {:?}; the transaction's state was {:?}{} ({})",
                     answers.to,
                     answers.times,
-                    answers.answer.word(),
+                    answers.answer.label(),
                     answers.method,
                     answers.delivery,
                     answers.ended,

@@ -13,7 +13,7 @@ use crate::evidence::{
 use crate::history::{Action, Answer, Call, Event, History, Kind, Process, Step, Style, Tx};
 use crate::late::{DeliveryKind, KnownOutcome, LateAnswers, Reaction};
 use crate::nemesis::{InjectedFault, Response};
-use crate::store::TOO_LITTLE;
+use crate::store::INSUFFICIENT_BALANCE;
 
 /// Start time of the histories, in Unix milliseconds.
 const BEGAN: u64 = 1_000_000;
@@ -158,7 +158,9 @@ impl SyntheticRun {
 
     /// Adds a transaction that p1 refused, with all its evidence.
     pub(super) fn abort(&mut self, tx: Tx, steps: Vec<Step>) {
-        let answer = Answer::Aborted(format!("p1 voted No: cell a has 75, -500 {TOO_LITTLE} 0"));
+        let answer = Answer::Aborted(format!(
+            "p1 voted No: cell a has 75, -500 {INSUFFICIENT_BALANCE} 0"
+        ));
         self.fail(Some(tx), steps.clone(), Some(answer.clone()));
         self.decide(tx, &steps, &answer);
         self.aborted = Some(tx);

@@ -196,7 +196,7 @@ impl<'a> Transaction<'a> {
     }
 
     /// The likely outcome. Contradictory observations count as a commit; `agreement` reports the contradiction.
-    pub(super) fn fate(&self) -> LikelyOutcome {
+    pub(super) fn outcome(&self) -> LikelyOutcome {
         let saw = |decision| {
             self.observations
                 .iter()

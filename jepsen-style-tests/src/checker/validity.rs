@@ -34,7 +34,7 @@ impl Checker for Validity {
             findings.miss("the start time of the history");
         }
         for (tx, transaction) in &Transactions::of(case).known {
-            if transaction.fate() != LikelyOutcome::Committed {
+            if transaction.outcome() != LikelyOutcome::Committed {
                 continue;
             }
             findings.count("committed", 1);
@@ -52,7 +52,7 @@ impl Checker for Validity {
                 }
             }
         }
-        needs::something(&mut findings, "committed");
+        needs::nonzero_count(&mut findings, "committed");
         findings
     }
 }

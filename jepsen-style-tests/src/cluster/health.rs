@@ -51,7 +51,7 @@ impl Cluster {
             }) if ended == member => status,
             Err(error) => return Err(error),
         };
-        self.start_again(member)?;
+        self.start_process(member)?;
         self.wait_until_healthy(within).await?;
         Ok(Some(status))
     }

@@ -11,16 +11,16 @@ use unanimo_proto::v1::GetStatusReply;
 use super::{Caller, Cluster, ClusterError, ConnectionsError, Member};
 
 /// Timeout of a node's start.
-const START: Duration = Duration::from_secs(180);
+const START_TIMEOUT: Duration = Duration::from_secs(180);
 /// Timeout of a graceful shutdown. A node waits a few seconds for transactions that are still collecting votes, for a new leader to take
 /// over, and for its tasks.
-const END: Duration = Duration::from_secs(180);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(180);
 /// Timeout of a membership change. The last attempt may additionally take an operator's full timeout.
-const MEMBERSHIP: Duration = Duration::from_secs(180);
+const MEMBERSHIP_TIMEOUT: Duration = Duration::from_secs(180);
 /// Timeout of a leadership transfer. A failed attempt takes 2 to 3 s.
-const TRANSFER: Duration = Duration::from_secs(180);
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(180);
 /// Timeout of an election.
-const ELECTION: Duration = Duration::from_secs(180);
+const LEADER_TIMEOUT: Duration = Duration::from_secs(180);
 
 impl Cluster {
     /// Adds a node under a new id, as an operator does, and waits until it is a voter. [`remove_oldest`](Self::remove_oldest)
@@ -41,7 +41,7 @@ impl Cluster {
         }
         self.addresses.add(member, address.clone());
         self.start_new(member, true)?;
-        self.wait_until_new(node, START).await?;
+        self.wait_until_new(node, START_TIMEOUT).await?;
         let add = |operator: Operator| {
             let address = address.clone();
             async move { operator.add_node(node, address).await }
@@ -60,7 +60,7 @@ impl Cluster {
         self.layout.replaced += 1;
         self.addresses.remove(member);
         self.terminate(member)?;
-        let ended = self.wait_for_end(member, END).await?;
+        let ended = self.wait_for_exit(member, EXIT_TIMEOUT).await?;
         self.processes.remove(member);
         self.former.push(member);
         self.changes.send_replace(self.addresses.clone());
@@ -87,10 +87,10 @@ impl Cluster {
     where
         F: Future<Output = Result<(), OperatorError>>,
     {
-        let deadline = Instant::now() + MEMBERSHIP;
+        let deadline = Instant::now() + MEMBERSHIP_TIMEOUT;
         let mut was_accepted = false;
         loop {
-            let leader = self.wait_for_leader(ELECTION).await?;
+            let leader = self.wait_for_leader(LEADER_TIMEOUT).await?;
             if let Some(status) = self.status(leader).await {
                 let known = status.nodes.iter().find(|known| known.node == node);
                 let done = match is_addition {
@@ -103,7 +103,7 @@ impl Cluster {
                 if was_accepted && Instant::now() >= deadline {
                     return Err(ClusterError::TimedOut {
                         what: format!("the accepted membership change of {}", Member::Coordinator(node)),
-                        within: MEMBERSHIP,
+                        within: MEMBERSHIP_TIMEOUT,
                     });
                 }
             }
@@ -120,12 +120,12 @@ impl Cluster {
     /// Transfers leadership to another node, as an operator does, and waits until it leads. Retries if the command is lost
     /// and the old leader stays.
     pub async fn transfer_leader(&self, to: u64) -> Result<GetStatusReply, ClusterError> {
-        let deadline = Instant::now() + TRANSFER;
+        let deadline = Instant::now() + TRANSFER_TIMEOUT;
         loop {
             if let Some(status) = self.status(to).await.filter(|status| status.ready) {
                 return Ok(status);
             }
-            let leader = self.wait_for_leader(ELECTION).await?;
+            let leader = self.wait_for_leader(LEADER_TIMEOUT).await?;
             if leader != to {
                 let operator = self.operator(leader)?;
                 match operator.transfer_leader(to).await {
@@ -137,7 +137,7 @@ impl Cluster {
             if Instant::now() >= deadline {
                 return Err(ClusterError::TimedOut {
                     what: format!("the leadership of {}", Member::Coordinator(to)),
-                    within: TRANSFER,
+                    within: TRANSFER_TIMEOUT,
                 });
             }
             tokio::time::sleep(Duration::from_millis(10)).await;
@@ -156,7 +156,7 @@ impl Cluster {
         options: &StartOptions,
     ) -> Result<ExitStatus, ClusterError> {
         self.terminate(member)?;
-        let ended = self.wait_for_end(member, END).await?;
+        let ended = self.wait_for_exit(member, EXIT_TIMEOUT).await?;
         self.start_with_options(member, options)?;
         Ok(ended)
     }

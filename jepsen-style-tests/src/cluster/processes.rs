@@ -129,7 +129,7 @@ impl Cluster {
     /// Starts a new process. A node joins the existing cluster if `join` is set, and otherwise forms one.
     pub(super) fn start_new(&mut self, member: Member, join: bool) -> Result<(), ClusterError> {
         self.set_program(member, join)?;
-        self.start_again(member)
+        self.start_process(member)
     }
 
     /// Creates a disk for a new process, if the others have disks of their own.
@@ -144,7 +144,7 @@ impl Cluster {
     /// Sets the command of a process's next start, with the current addresses.
     pub(super) fn set_program(&mut self, member: Member, join: bool) -> Result<(), ClusterError> {
         let (listen, data) = (
-            self.topology.listens(self.addresses.of(member)),
+            self.topology.listen_address(self.addresses.of(member)),
             self.data(member),
         );
         let arguments = match member {
@@ -207,7 +207,7 @@ impl Cluster {
         let addresses = self.addresses.coordinators();
         addresses
             .iter()
-            .map(|address| self.topology.listens(address))
+            .map(|address| self.topology.listen_address(address))
             .collect()
     }
 
@@ -341,14 +341,14 @@ impl Cluster {
         for (member, status) in self.ended() {
             let excused = self.take_excused_exit(member);
             found.push((ClusterError::Ended { member, status }, excused));
-            self.start_again(member)?;
+            self.start_process(member)?;
         }
         let second_processes = self.restart_exited_second_processes()?;
         found.extend(second_processes.into_iter().map(|error| (error, false)));
         for member in self.layout.members() {
             // A fault that failed halfway may have left the process stopped.
             if self.process(member).is_none() {
-                self.start_again(member)?;
+                self.start_process(member)?;
             }
         }
         self.excused_exits.retain(|_, at_any_time| *at_any_time);
@@ -361,7 +361,7 @@ impl Cluster {
     }
 
     /// Waits for the exit of a process that was terminated or is expected to fail. It can be restarted.
-    pub async fn wait_for_end(
+    pub async fn wait_for_exit(
         &mut self,
         member: Member,
         within: Duration,
@@ -375,7 +375,7 @@ impl Cluster {
     }
 
     /// Restarts a process that was killed or has exited, with its data.
-    pub fn start_again(&mut self, member: Member) -> Result<(), ClusterError> {
+    pub fn start_process(&mut self, member: Member) -> Result<(), ClusterError> {
         self.start_with_options(member, &StartOptions::default())
     }
 

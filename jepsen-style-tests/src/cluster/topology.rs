@@ -65,7 +65,7 @@ impl Topology {
                 // The proxy's listener also reserves the port of the process.
                 let proxy = PortBlock::claim().map_err(io::Error::other)?.into_listener();
                 let address = proxy.local_addr()?;
-                network.add_proxy(Host::Member(member), proxy, behind(address))?;
+                network.add_proxy(Host::Member(member), proxy, backend_address(address))?;
                 Ok(address.to_string())
             }
             Self::Namespaces(network) => {
@@ -100,11 +100,11 @@ impl Topology {
     }
 
     /// The listen address for an advertised address.
-    pub(super) fn listens(&self, reached_at: &str) -> String {
+    pub(super) fn listen_address(&self, reached_at: &str) -> String {
         match self {
             Self::Namespaces(_) => reached_at.to_owned(),
             Self::Loopback(_) => match reached_at.parse::<SocketAddr>() {
-                Ok(proxy) => behind(proxy).to_string(),
+                Ok(proxy) => backend_address(proxy).to_string(),
                 Err(error) => unreachable!("generated address {reached_at:?} is invalid: {error}"),
             },
         }
@@ -124,7 +124,7 @@ impl Topology {
 }
 
 /// The address of the process behind this proxy.
-fn behind(mut proxy: SocketAddr) -> SocketAddr {
+fn backend_address(mut proxy: SocketAddr) -> SocketAddr {
     proxy.set_port(proxy.port() + 1);
     proxy
 }

@@ -8,7 +8,7 @@ use local_processes::duration;
 use super::broker::Broker;
 
 /// The allowed intervals between kills. The minimum exceeds the longest downtime of a killed process, 1.5 s.
-const KILL_EVERY: RangeInclusive<Duration> = Duration::from_secs(2)..=Duration::from_secs(3600);
+const KILL_INTERVAL_RANGE: RangeInclusive<Duration> = Duration::from_secs(2)..=Duration::from_secs(3600);
 
 /// Arguments of a run.
 #[derive(Debug, clap::Args)]
@@ -20,7 +20,7 @@ pub struct Arguments {
     #[arg(long, default_value_t = 60)]
     pub(super) seconds: u64,
     /// Time from one kill to the next.
-    #[arg(long, value_name = "TIME", default_value = "5s", value_parser = duration(KILL_EVERY))]
+    #[arg(long, value_name = "TIME", default_value = "5s", value_parser = duration(KILL_INTERVAL_RANGE))]
     pub(super) kill_every: Duration,
     /// Handle messages without the inbox. The run fails unless some effects are duplicated.
     #[arg(long)]

@@ -17,7 +17,7 @@ use super::world::World;
 const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(300);
 /// The audit starts after this time without a message in transit. Brokers redeliver a killed process's messages after five seconds.
 const QUIET: Duration = Duration::from_secs(10);
-const POLL_EVERY: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// True if every order has been billed (its last effect), and no message or prepared transaction is pending.
 const IS_QUIET: &str = "select (select sum(number) from sent) = (select count(*) from (select distinct key, number from billed) effect) \
@@ -110,7 +110,7 @@ impl World {
             } else if quiet_since.get_or_insert_with(Instant::now).elapsed() >= QUIET {
                 break;
             }
-            sleep(POLL_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
         Ok(())
     }

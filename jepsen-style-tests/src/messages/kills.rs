@@ -20,7 +20,7 @@ use super::world::World;
 use crate::cluster::Member;
 
 /// Timeout of an election.
-const ELECTION: Duration = Duration::from_secs(60);
+const LEADER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The process to kill.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -109,10 +109,10 @@ impl World {
                 Victim::Relay => self.restart(Role::RELAYS[round % 2], downtime).await?,
                 Victim::Consumer => self.restart(Role::CONSUMERS[round % 2], downtime).await?,
                 Victim::Leader => {
-                    let leader = self.cluster.wait_for_leader(ELECTION).await?;
+                    let leader = self.cluster.wait_for_leader(LEADER_TIMEOUT).await?;
                     self.cluster.kill(Member::Coordinator(leader))?;
                     sleep(downtime).await;
-                    self.cluster.start_again(Member::Coordinator(leader))?;
+                    self.cluster.start_process(Member::Coordinator(leader))?;
                 }
             }
             *kills.entry(victim).or_default() += 1;

@@ -28,7 +28,7 @@ const PAUSE: Duration = Duration::from_millis(50);
 const MAX_IN_FLIGHT: i64 = 1000;
 const COUNT_IN_FLIGHT: &str = "select (select coalesce(sum(number), 0) from sent)::bigint \
      - (select count(*) from (select distinct key, number from billed) effect)";
-const MEASURE_EVERY: Duration = Duration::from_secs(1);
+const MEASURE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Increments the counter of a key. The row is locked until the commit, so the numbers follow commit order without gaps.
 const COUNT: &str = "update sent set number = number + 1 where key = $1 returning number";
@@ -58,7 +58,7 @@ async fn measure(database: &PostgresConnector, in_flight: &AtomicI64) {
         if let Ok(number) = measured.await {
             in_flight.store(number, Ordering::Relaxed);
         }
-        sleep(MEASURE_EVERY).await;
+        sleep(MEASURE_INTERVAL).await;
     }
 }
 

@@ -17,7 +17,7 @@ use crate::cluster::CLUSTER;
 
 /// How long a process waits for a database that restarts.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(60);
-const RETRY_EVERY: Duration = Duration::from_millis(100);
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Maximum branches in flight per process. PostgreSQL's `max_prepared_transactions` has to suffice for all processes.
 const IN_FLIGHT: usize = 50;
@@ -91,6 +91,6 @@ async fn retry_connect<T, E: Display>(connect: impl AsyncFn() -> Result<T, E>) -
             }
             connected => return connected,
         }
-        sleep(RETRY_EVERY).await;
+        sleep(RETRY_INTERVAL).await;
     }
 }

@@ -17,7 +17,7 @@ use crate::cluster::{Cluster, ClusterError, Layout, Settings, Topology};
 use crate::random::Seed;
 
 /// Timeout for all processes to start serving.
-const START: Duration = Duration::from_secs(120);
+const START_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The retention of transactions. Short, so that the inbox has to recognise messages whose transactions the cluster has forgotten.
 const RETENTION: Duration = Duration::from_secs(60);
@@ -141,7 +141,7 @@ impl World {
             processes, cluster, ..
         } = self;
         let registered = async || check_registrations(cluster).await;
-        Ok(processes.wait_until_ready(START, registered).await?)
+        Ok(processes.wait_until_ready(START_TIMEOUT, registered).await?)
     }
 
     /// Fails if a process has exited without being killed.

@@ -22,9 +22,9 @@ const RUN_SECONDS: u64 = 12;
 /// waits for several timeouts.
 const RUN_OVERHEAD: Duration = Duration::from_secs(600);
 /// Timeout of one program's tests. They usually take a few seconds, except where a planted bug blocks them.
-const TESTS: Duration = Duration::from_secs(240);
+const TEST_TIMEOUT: Duration = Duration::from_secs(240);
 /// Timeout for building the tests.
-const BUILD: Duration = Duration::from_secs(900);
+const BUILD_TIMEOUT: Duration = Duration::from_secs(900);
 
 /// A way to find a planted bug.
 #[derive(Clone, Debug)]
@@ -130,7 +130,12 @@ impl Detector {
                 program,
                 filter,
             } => {
-                let built = run_command(cargo_test(package, *program, &["--no-run"]), None, folder, BUILD);
+                let built = run_command(
+                    cargo_test(package, *program, &["--no-run"]),
+                    None,
+                    folder,
+                    BUILD_TIMEOUT,
+                );
                 if !built.await?.is_some_and(|status| status.success()) {
                     return Ok(DetectorOutcome::Unclear(format!(
                         "cannot build the tests of {package}: {}",
@@ -138,7 +143,7 @@ impl Detector {
                     )));
                 }
                 let command = cargo_test(package, *program, &["--", filter]);
-                Ok(match run_command(command, mutant, folder, TESTS).await? {
+                Ok(match run_command(command, mutant, folder, TEST_TIMEOUT).await? {
                     None => DetectorOutcome::Caught(format!("{self} timed out")),
                     Some(_) => read_tests(&std::fs::read_to_string(folder.join(OUTPUT))?),
                 })

@@ -88,7 +88,7 @@ pub trait Fault: Send {
     }
 
     /// Chooses how long one injection of the fault lasts.
-    fn lasts(&self, random: &mut StdRng) -> Duration;
+    fn draw_duration(&self, random: &mut StdRng) -> Duration;
 
     /// Starts the fault, and returns its description.
     fn begin<'a>(

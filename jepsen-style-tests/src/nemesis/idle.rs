@@ -28,8 +28,8 @@ impl Fault for IdleFault {
         self.fault.unavailable()
     }
 
-    fn lasts(&self, random: &mut StdRng) -> Duration {
-        self.fault.lasts(random)
+    fn draw_duration(&self, random: &mut StdRng) -> Duration {
+        self.fault.draw_duration(random)
     }
 
     fn begin<'a>(

@@ -8,7 +8,7 @@ use futures::future::BoxFuture;
 use rand::Rng as _;
 use rand::rngs::StdRng;
 
-use super::target::ELECTION;
+use super::target::LEADER_TIMEOUT;
 use super::{Fault, FaultEffect, HEALTHY_TIMEOUT, NemesisError};
 use crate::cluster::{Cluster, Member};
 
@@ -27,7 +27,7 @@ impl Fault for Membership {
         "membership"
     }
 
-    fn lasts(&self, random: &mut StdRng) -> Duration {
+    fn draw_duration(&self, random: &mut StdRng) -> Duration {
         Duration::from_millis(random.random_range(0..1000))
     }
 
@@ -38,12 +38,12 @@ impl Fault for Membership {
     ) -> BoxFuture<'a, Result<String, NemesisError>> {
         async move {
             let oldest = cluster.layout().replaced + 1;
-            let leads = cluster.wait_for_leader(ELECTION).await? == oldest;
+            let leads = cluster.wait_for_leader(LEADER_TIMEOUT).await? == oldest;
             if !leads && random.random_bool(0.5) {
                 cluster.transfer_leader(oldest).await?;
             }
             let added = cluster.add_node().await?;
-            let leader = cluster.wait_for_leader(ELECTION).await?;
+            let leader = cluster.wait_for_leader(LEADER_TIMEOUT).await?;
             let (removed, ended) = cluster.remove_oldest().await?;
             if !ended.success() {
                 return Err(NemesisError::Other(format!(
@@ -51,8 +51,8 @@ impl Fault for Membership {
                 )));
             }
             let leading = if removed == leader { ", the leader," } else { "" };
-            let leader = cluster.wait_for_leader(ELECTION).await?;
-            let status = cluster.wait_for_status(leader, ELECTION).await;
+            let leader = cluster.wait_for_leader(LEADER_TIMEOUT).await?;
+            let status = cluster.wait_for_status(leader, LEADER_TIMEOUT).await;
             self.evidence = status.and_then(|status| {
                 let is_voter = |id: u64| status.nodes.iter().any(|node| node.node == id && node.voter);
                 let known = &status.known_nodes;

@@ -111,7 +111,7 @@ impl Fault for Packets {
         }
     }
 
-    fn lasts(&self, random: &mut StdRng) -> Duration {
+    fn draw_duration(&self, random: &mut StdRng) -> Duration {
         Duration::from_millis(random.random_range(1000..6000))
     }
 

@@ -9,7 +9,7 @@ use rand::Rng as _;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom as _;
 
-use super::target::ELECTION;
+use super::target::LEADER_TIMEOUT;
 use super::{Fault, FaultEffect, NemesisError};
 use crate::cluster::{Cluster, Layout, Member};
 use crate::network::{Counts, Flapping, Host, Link, Rule};
@@ -85,7 +85,7 @@ impl Fault for Partition {
         }
     }
 
-    fn lasts(&self, random: &mut StdRng) -> Duration {
+    fn draw_duration(&self, random: &mut StdRng) -> Duration {
         Duration::from_millis(random.random_range(1000..6000))
     }
 
@@ -96,7 +96,7 @@ impl Fault for Partition {
     ) -> BoxFuture<'a, Result<String, NemesisError>> {
         async move {
             let leader = if self.shape.needs_leader() {
-                cluster.wait_for_leader(ELECTION).await?
+                cluster.wait_for_leader(LEADER_TIMEOUT).await?
             } else {
                 1
             };

@@ -10,7 +10,7 @@ use super::NemesisError;
 use crate::cluster::{Cluster, Layout, Member};
 
 /// Timeout of an election.
-pub(super) const ELECTION: Duration = Duration::from_secs(180);
+pub(super) const LEADER_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// The processes that a fault affects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,7 +52,7 @@ impl Target {
         random: &mut StdRng,
     ) -> Result<Vec<Member>, NemesisError> {
         let leader = match self {
-            Self::Leader | Self::Follower => Some(cluster.wait_for_leader(ELECTION).await?),
+            Self::Leader | Self::Follower => Some(cluster.wait_for_leader(LEADER_TIMEOUT).await?),
             Self::Participant | Self::Several | Self::All => None,
         };
         self.draw(cluster.layout(), leader, random)

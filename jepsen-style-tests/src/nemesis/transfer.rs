@@ -7,7 +7,7 @@ use futures::future::BoxFuture;
 use rand::Rng as _;
 use rand::rngs::StdRng;
 
-use super::target::{ELECTION, Target};
+use super::target::{LEADER_TIMEOUT, Target};
 use super::{Fault, FaultEffect, HEALTHY_TIMEOUT, NemesisError};
 use crate::cluster::{Cluster, Member};
 
@@ -26,7 +26,7 @@ impl Fault for LeaderTransfer {
         "leader-transfer"
     }
 
-    fn lasts(&self, random: &mut StdRng) -> Duration {
+    fn draw_duration(&self, random: &mut StdRng) -> Duration {
         Duration::from_millis(random.random_range(0..1000))
     }
 
@@ -36,8 +36,8 @@ impl Fault for LeaderTransfer {
         random: &'a mut StdRng,
     ) -> BoxFuture<'a, Result<String, NemesisError>> {
         async move {
-            let from = cluster.wait_for_leader(ELECTION).await?;
-            let before = cluster.wait_for_status(from, ELECTION).await;
+            let from = cluster.wait_for_leader(LEADER_TIMEOUT).await?;
+            let before = cluster.wait_for_status(from, LEADER_TIMEOUT).await;
             let to = match Target::Follower.members(cluster, random).await?[..] {
                 [Member::Coordinator(to)] => to,
                 _ => unreachable!("a follower is one node"),

@@ -164,13 +164,13 @@ impl ProxyState {
         let (from_dialler, to_dialler) = dialled.into_split();
         let (from_host, to_host) = reached.into_split();
         tokio::join!(
-            self.carry(there, from_dialler, to_host),
-            self.carry(back, from_host, to_dialler)
+            self.forward(there, from_dialler, to_host),
+            self.forward(back, from_host, to_dialler)
         );
     }
 
     /// Copies bytes in one direction until the end of the stream.
-    async fn carry(&self, link: Link, from: impl AsyncRead + Unpin, to: impl AsyncWrite + Unpin) {
+    async fn forward(&self, link: Link, from: impl AsyncRead + Unpin, to: impl AsyncWrite + Unpin) {
         let (sender, receiver) = mpsc::channel(BUFFERED_CHUNKS);
         tokio::join!(self.take(link, from, sender), self.deliver(link, to, receiver));
     }

@@ -20,7 +20,7 @@ use super::{Host, Link};
 /// Larger than any packet.
 const BUFFER: usize = 4096;
 /// Maximum packets taken from one device in a turn, for fairness.
-const TURN: usize = 64;
+const MAX_PACKETS_PER_TURN: usize = 64;
 
 /// The thread that forwards packets between namespaces. It sleeps until a packet arrives or is due. Dropping it ends the thread
 /// and its devices.
@@ -155,7 +155,7 @@ impl RouterThread {
             return Ok(());
         };
         let mut buffer = [0; BUFFER];
-        for _ in 0..TURN {
+        for _ in 0..MAX_PACKETS_PER_TURN {
             let length = match device.recv(&mut buffer) {
                 Ok(length) => length,
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(()),

@@ -33,8 +33,8 @@ pub(super) struct Plot<'a> {
 #[derive(Clone, Debug)]
 pub(super) struct Axis {
     scale: Scale,
-    least: f64,
-    most: f64,
+    min: f64,
+    max: f64,
     ticks: Vec<(f64, String)>,
 }
 
@@ -71,28 +71,28 @@ impl Size {
 }
 
 impl Axis {
-    /// From zero to at least `most`.
-    pub(super) fn up_to(most: f64) -> Self {
-        Self::between(0.0, most.max(1.0))
+    /// From zero to at least `max`.
+    pub(super) fn up_to(max: f64) -> Self {
+        Self::between(0.0, max.max(1.0))
     }
 
     /// A linear axis that covers at least this range, with evenly spaced ticks.
-    pub(super) fn between(least: f64, most: f64) -> Self {
-        let step = nice_step((most - least).max(1.0) / 4.0).max(1.0);
-        let (first, last) = ((least / step).floor() as i64, (most / step).ceil() as i64);
+    pub(super) fn between(min: f64, max: f64) -> Self {
+        let step = nice_step((max - min).max(1.0) / 4.0).max(1.0);
+        let (first, last) = ((min / step).floor() as i64, (max / step).ceil() as i64);
         let ticks = (first..=last).map(|index| index as f64 * step);
         Self {
             scale: Scale::Linear,
-            least: first as f64 * step,
-            most: last as f64 * step,
+            min: first as f64 * step,
+            max: last as f64 * step,
             ticks: ticks.map(|tick| (tick, words::number(tick as i128))).collect(),
         }
     }
 
     /// A logarithmic axis in milliseconds.
-    pub(super) fn log_ms(least: f64, most: f64) -> Self {
-        let first = least.max(0.1).log10().floor() as i32;
-        let last = (most.max(0.1).log10().ceil() as i32).max(first + 1);
+    pub(super) fn log_ms(min: f64, max: f64) -> Self {
+        let first = min.max(0.1).log10().floor() as i32;
+        let last = (max.max(0.1).log10().ceil() as i32).max(first + 1);
         let text = |power: i32| match power {
             ..0 => format!("{} ms", 10_f64.powi(power)),
             0..3 => format!("{} ms", 10_u64.pow(power.unsigned_abs())),
@@ -100,8 +100,8 @@ impl Axis {
         };
         Self {
             scale: Scale::Log,
-            least: 10_f64.powi(first),
-            most: 10_f64.powi(last),
+            min: 10_f64.powi(first),
+            max: 10_f64.powi(last),
             ticks: (first..=last)
                 .map(|power| (10_f64.powi(power), text(power)))
                 .collect(),
@@ -112,8 +112,8 @@ impl Axis {
     pub(super) fn none() -> Self {
         Self {
             scale: Scale::Linear,
-            least: 0.0,
-            most: 1.0,
+            min: 0.0,
+            max: 1.0,
             ticks: Vec::new(),
         }
     }
@@ -121,10 +121,9 @@ impl Axis {
     /// The relative height of a value, from 0 at the bottom to 1 at the top.
     fn share(&self, value: f64) -> f64 {
         let share = match self.scale {
-            Scale::Linear => (value - self.least) / (self.most - self.least),
+            Scale::Linear => (value - self.min) / (self.max - self.min),
             Scale::Log => {
-                (value.max(self.least).log10() - self.least.log10())
-                    / (self.most.log10() - self.least.log10())
+                (value.max(self.min).log10() - self.min.log10()) / (self.max.log10() - self.min.log10())
             }
         };
         share.clamp(0.0, 1.0)
@@ -379,12 +378,12 @@ pub(super) fn line(svg: &mut Markup, class: &'static str, from: (f64, f64), to: 
     svg.open("line", &ends).close("line");
 }
 
-/// The smallest of 1, 2 or 5 times a power of ten that is at least `least`.
-fn nice_step(least: f64) -> f64 {
-    let power = 10_f64.powf(least.max(1e-6).log10().floor());
+/// The smallest of 1, 2 or 5 times a power of ten that is at least `min`.
+fn nice_step(min: f64) -> f64 {
+    let power = 10_f64.powf(min.max(1e-6).log10().floor());
     [1.0, 2.0, 5.0]
         .iter()
         .map(|times| times * power)
-        .find(|step| *step >= least * 0.999_999)
+        .find(|step| *step >= min * 0.999_999)
         .unwrap_or(power * 10.0)
 }

@@ -8,7 +8,7 @@ use unanimo_core::Timestamp;
 use unanimo_table::{SledOptions, SledTable};
 
 use super::*;
-use crate::store::TOO_LITTLE;
+use crate::store::INSUFFICIENT_BALANCE;
 use crate::wire::{Add, Read};
 
 /// Cells in a temporary folder, which can be reopened.
@@ -214,7 +214,7 @@ async fn an_extended_branch_sees_its_own_writes_and_has_one_effect() {
     assert_eq!(store.cells.seen_by(tx(3), "account").unwrap().number, 10);
     // After a refused operation the branch keeps its locks until its abort.
     let too_much = store.extend(tx(2), both.clone(), vec![add(-1)]).await;
-    assert!(reason_of(too_much).contains(TOO_LITTLE));
+    assert!(reason_of(too_much).contains(INSUFFICIENT_BALANCE));
     assert_eq!(store.cells.holding(), 1);
     store.cells.commit(tx(2), both).await.unwrap();
     assert_eq!(store.account(), 0);
@@ -259,7 +259,7 @@ async fn a_refused_transaction_holds_no_locks() {
     let store = Store::new();
     // The first step succeeds, the second is refused.
     let answer = store.prepare(tx(1), vec![append(1), add(-1)]).await;
-    assert!(reason_of(answer).contains(TOO_LITTLE));
+    assert!(reason_of(answer).contains(INSUFFICIENT_BALANCE));
     assert_eq!(store.cells.holding(), 0);
     assert!(store.cells.lock().written.is_empty());
 }

@@ -21,5 +21,5 @@ pub use cells::{Cells, CellsError};
 pub(crate) use cells::{DECISION_TIME, LOCKED};
 pub(crate) use process::CELLS;
 pub use process::{StoreConfig, StoreError, run};
-pub(crate) use steps::TOO_LITTLE;
+pub(crate) use steps::INSUFFICIENT_BALANCE;
 pub(crate) use tap::LATE;

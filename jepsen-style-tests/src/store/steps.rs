@@ -6,7 +6,7 @@ use super::locks::LockMode;
 use crate::wire::{Cell, Step, step};
 
 /// Part of the reason in a No vote for an insufficient balance. In the message, the minimum balance follows this text.
-pub(crate) const TOO_LITTLE: &str = "would leave less than";
+pub(crate) const INSUFFICIENT_BALANCE: &str = "would leave less than";
 
 /// The cell after a step; None if the step only reads. The error is the reason of a No.
 pub(super) fn apply_step(mut cell: Cell, step: &Step) -> Result<Option<Cell>, String> {
@@ -15,7 +15,7 @@ pub(super) fn apply_step(mut cell: Cell, step: &Step) -> Result<Option<Cell>, St
             let sum = cell.number.checked_add(add.delta);
             let Some(number) = sum.filter(|number| *number >= add.floor) else {
                 return Err(format!(
-                    "cell {} has {}, {} {TOO_LITTLE} {}",
+                    "cell {} has {}, {} {INSUFFICIENT_BALANCE} {}",
                     cell.name, cell.number, add.delta, add.floor
                 ));
             };

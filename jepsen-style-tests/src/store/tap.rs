@@ -113,7 +113,7 @@ impl Tap {
     fn record_reply(&self, number: Option<u64>, answer: &Reaction) {
         let mut state = self.state();
         if let Some(tapped) = number.and_then(|number| state.recorded.get_mut(&number)) {
-            tapped.call.answer = answer.word();
+            tapped.call.answer = answer.label();
             tapped.done = true;
         }
     }

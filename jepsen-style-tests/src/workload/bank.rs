@@ -50,7 +50,7 @@ impl Workload for Bank {
         Box::new(BankClient { layout, random })
     }
 
-    fn at_the_end(&self, layout: Layout) -> Option<Call> {
+    fn final_call(&self, layout: Layout) -> Option<Call> {
         Some(audit(layout))
     }
 }
@@ -59,7 +59,7 @@ impl Work for BankClient {
     fn next(&mut self) -> Request {
         if self.random.random_ratio(1, ONE_LEAVES_LOCKS_IN) {
             return Request::One(
-                ClientRequest::from(self.interactive_transfer()).leaves(ClientCrash::AfterCalls),
+                ClientRequest::from(self.interactive_transfer()).crash(ClientCrash::AfterCalls),
             );
         }
         let mut choice = PercentChoice::draw(&mut self.random);
@@ -74,7 +74,7 @@ impl Work for BankClient {
         } else if choice.is(UNANSWERED) {
             Request::One(self.unanswered_transfer())
         } else if choice.is(AFTER_BEGIN) {
-            Request::One(ClientRequest::from(self.interactive_transfer()).leaves(ClientCrash::AfterBegin))
+            Request::One(ClientRequest::from(self.interactive_transfer()).crash(ClientCrash::AfterBegin))
         } else {
             let steps = self.transfer();
             money::transact(Style::OneShot, steps).into()
@@ -137,7 +137,7 @@ impl BankClient {
             false => self.interactive_transfer(),
         };
         let after = Duration::from_millis(self.random.random_range(0..30));
-        ClientRequest::from(call).leaves(ClientCrash::Unanswered(after))
+        ClientRequest::from(call).crash(ClientCrash::Unanswered(after))
     }
 
     /// Accounts of different participants, up to five.

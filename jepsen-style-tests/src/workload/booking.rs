@@ -94,7 +94,7 @@ impl Workload for Booking {
         })
     }
 
-    fn at_the_end(&self, layout: Layout) -> Option<Call> {
+    fn final_call(&self, layout: Layout) -> Option<Call> {
         Some(audit(layout))
     }
 }
@@ -103,7 +103,7 @@ impl Work for Traveller {
     fn next(&mut self) -> Request {
         self.pending = PendingOperation::Nothing;
         if self.random.random_ratio(1, ONE_LEAVES_LOCKS_IN) {
-            return Request::One(ClientRequest::from(self.book()).leaves(ClientCrash::AfterCalls));
+            return Request::One(ClientRequest::from(self.book()).crash(ClientCrash::AfterCalls));
         }
         let mut choice = PercentChoice::draw(&mut self.random);
         if choice.is(AUDITS) {
@@ -114,10 +114,10 @@ impl Work for Traveller {
         }
         if choice.is(UNANSWERED) {
             let after = Duration::from_millis(self.random.random_range(0..30));
-            return Request::One(ClientRequest::from(self.book()).leaves(ClientCrash::Unanswered(after)));
+            return Request::One(ClientRequest::from(self.book()).crash(ClientCrash::Unanswered(after)));
         }
         if choice.is(AFTER_BEGIN) {
-            return Request::One(ClientRequest::from(self.book()).leaves(ClientCrash::AfterBegin));
+            return Request::One(ClientRequest::from(self.book()).crash(ClientCrash::AfterBegin));
         }
         let call = self.book();
         call.into()

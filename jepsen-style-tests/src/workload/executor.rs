@@ -104,9 +104,9 @@ impl Executor {
         })
     }
 
-    /// Subscribes to membership changes: see [`keep_up`](Self::keep_up).
+    /// Subscribes to membership changes: see [`refresh_membership`](Self::refresh_membership).
     #[must_use]
-    pub fn following(self, changes: watch::Receiver<Addresses>) -> Self {
+    pub fn with_membership_changes(self, changes: watch::Receiver<Addresses>) -> Self {
         Self {
             changes: Some(changes),
             ..self
@@ -114,7 +114,7 @@ impl Executor {
     }
 
     /// Rebuilds the clients if the membership has changed.
-    pub fn keep_up(&mut self) -> Result<(), ExecutorError> {
+    pub fn refresh_membership(&mut self) -> Result<(), ExecutorError> {
         let Some(changes) = &mut self.changes else {
             return Ok(());
         };
@@ -158,7 +158,7 @@ impl Executor {
         }
         let mut call = request.call;
         let pending = self.recorder.invoke(process, call.clone());
-        let outcome = match self.dispatch(&mut call, request.through, request.leaves).await {
+        let outcome = match self.dispatch(&mut call, request.through, request.crash).await {
             Ok(outcome) => outcome,
             // Refused locally, before anything was sent.
             Err(error) => Outcome::Fail(None, error.to_string()),
@@ -190,7 +190,7 @@ impl Executor {
         &self,
         call: &mut Call,
         through: Option<u64>,
-        leaves: Option<ClientCrash>,
+        crash: Option<ClientCrash>,
     ) -> Result<Outcome, ExecutorError> {
         match call {
             Call::Transact {
@@ -200,14 +200,14 @@ impl Executor {
                 steps,
             } => {
                 let submission = self.submission(transaction, key.as_deref(), steps)?;
-                Ok(self.submit(transaction, submission, through, leaves).await)
+                Ok(self.submit(transaction, submission, through, crash).await)
             }
             Call::Transact {
                 transaction,
                 style: Style::Interactive,
                 steps,
                 ..
-            } => Ok(self.interact(transaction, steps, leaves).await),
+            } => Ok(self.interact(transaction, steps, crash).await),
             Call::Query { transaction, node } => Ok(self.query(*transaction, *node).await),
             Call::Abort { transaction, members } => self.abort(*transaction, members).await,
         }
@@ -242,10 +242,10 @@ impl Executor {
         transaction: &mut Option<Tx>,
         submission: Submission,
         through: Option<u64>,
-        leaves: Option<ClientCrash>,
+        crash: Option<ClientCrash>,
     ) -> Outcome {
         let submitted = self.submit_through(&submission, through);
-        let submitted = match leaves {
+        let submitted = match crash {
             Some(ClientCrash::Unanswered(after)) => match timeout(after, submitted).await {
                 Ok(submitted) => submitted,
                 Err(_) => return unanswered_outcome(),

@@ -24,9 +24,9 @@ impl Executor {
         &self,
         transaction: &mut Option<Tx>,
         steps: &mut [Step],
-        leaves: Option<ClientCrash>,
+        crash: Option<ClientCrash>,
     ) -> Outcome {
-        let (deadline, is_abandoned) = match leaves {
+        let (deadline, is_abandoned) = match crash {
             Some(ClientCrash::AfterBegin | ClientCrash::AfterCalls) => (ABANDONED_DEADLINE, true),
             Some(ClientCrash::Unanswered(_)) | None => (self.timeout / DEADLINE_DIVISOR, false),
         };
@@ -40,18 +40,18 @@ impl Executor {
             Err(error) => return Outcome::Fail(None, error.to_string()),
         };
         *transaction = Some(Tx(interactive.transaction()));
-        if leaves == Some(ClientCrash::AfterBegin) {
+        if crash == Some(ClientCrash::AfterBegin) {
             return abandon(interactive, "after begin");
         }
         let called = self.execute(&interactive, steps).await;
-        if leaves == Some(ClientCrash::AfterCalls) {
+        if crash == Some(ClientCrash::AfterCalls) {
             return abandon(interactive, "after its calls");
         }
         if let Err(error) = called {
             return give_up(interactive, self.timeout, error).await;
         }
         let committed = commit(interactive, self.timeout);
-        match leaves {
+        match crash {
             Some(ClientCrash::Unanswered(after)) => timeout(after, committed)
                 .await
                 .unwrap_or_else(|_| unanswered_outcome()),

@@ -87,7 +87,7 @@ impl Work for Payer {
             let call = self.new_key();
             self.pending_retry = Some(call.clone());
             let after = Duration::from_millis(self.random.random_range(0..30));
-            return Request::One(ClientRequest::from(call).leaves(ClientCrash::Unanswered(after)));
+            return Request::One(ClientRequest::from(call).crash(ClientCrash::Unanswered(after)));
         }
         let call = self.new_key();
         self.through_different_nodes([call.clone(), call])

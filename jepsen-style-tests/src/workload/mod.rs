@@ -41,7 +41,7 @@ pub trait Workload: Send + Sync {
 
     /// A call that is retried after all clients have stopped, until it commits. It ensures one committed audit, because while clients run,
     /// every audit may time out waiting for their locks.
-    fn at_the_end(&self, layout: Layout) -> Option<Call> {
+    fn final_call(&self, layout: Layout) -> Option<Call> {
         let _ = layout;
         None
     }

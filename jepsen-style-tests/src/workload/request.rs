@@ -24,7 +24,7 @@ pub struct ClientRequest {
     /// has no leader, or is overloaded.
     pub through: Option<u64>,
     /// The point at which the client disappears, if it does.
-    pub leaves: Option<ClientCrash>,
+    pub crash: Option<ClientCrash>,
 }
 
 /// A point at which a client disappears, as in a crash.
@@ -52,8 +52,8 @@ impl ClientRequest {
     }
 
     /// Makes the client disappear at this point.
-    pub fn leaves(mut self, leaves: ClientCrash) -> Self {
-        self.leaves = Some(leaves);
+    pub fn crash(mut self, crash: ClientCrash) -> Self {
+        self.crash = Some(crash);
         self
     }
 }
@@ -64,7 +64,7 @@ impl From<Call> for ClientRequest {
             call,
             after: Duration::ZERO,
             through: None,
-            leaves: None,
+            crash: None,
         }
     }
 }

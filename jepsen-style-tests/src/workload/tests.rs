@@ -85,13 +85,13 @@ fn count_crashes(client_requests: &[&ClientRequest]) -> [usize; 3] {
     let count = |is: fn(&ClientCrash) -> bool| {
         client_requests
             .iter()
-            .filter(|client_request| client_request.leaves.as_ref().is_some_and(is))
+            .filter(|client_request| client_request.crash.as_ref().is_some_and(is))
             .count()
     };
     [
-        count(|leaves| *leaves == ClientCrash::AfterBegin),
-        count(|leaves| *leaves == ClientCrash::AfterCalls),
-        count(|leaves| matches!(leaves, ClientCrash::Unanswered(_))),
+        count(|crash| *crash == ClientCrash::AfterBegin),
+        count(|crash| *crash == ClientCrash::AfterCalls),
+        count(|crash| matches!(crash, ClientCrash::Unanswered(_))),
     ]
 }
 

@@ -36,7 +36,7 @@ async fn inject(mut cluster: Cluster, folder: &Path, names: &[&str], seed: u64) 
         let deadline = Instant::now() + RETRY_TIMEOUT;
         let (what, evidence) = loop {
             let what = fault.begin(&mut cluster, &mut random).await.unwrap();
-            tokio::time::sleep(fault.lasts(&mut random)).await;
+            tokio::time::sleep(fault.draw_duration(&mut random)).await;
             let evidence = fault.end(&mut cluster).await.unwrap();
             println!("{name}: {what}: {evidence:?}");
             recover(&mut cluster).await;

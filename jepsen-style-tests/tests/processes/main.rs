@@ -50,7 +50,7 @@ fn fault(name: &str) -> Box<dyn Fault> {
 /// Injects a fault for its minimum duration, and returns its evidence.
 async fn inject_fault(fault: &mut dyn Fault, cluster: &mut Cluster, random: &mut StdRng) -> Option<String> {
     let what = fault.begin(cluster, random).await.unwrap();
-    let shortest = (0..20).map(|_| fault.lasts(random)).min().unwrap();
+    let shortest = (0..20).map(|_| fault.draw_duration(random)).min().unwrap();
     tokio::time::sleep(shortest).await;
     let evidence = fault.end(cluster).await.unwrap();
     println!("{}: {what}: {evidence:?}", fault.name());
@@ -180,7 +180,7 @@ async fn clients_and_participants_continue_after_every_node_was_replaced() {
     let mut cluster = cluster(folder.path()).await;
     let recorder = Recorder::create(&folder.path().join("history.jsonl")).unwrap();
     let executor = Executor::new(&cluster, recorder.clone(), TIMEOUT).unwrap();
-    let mut executor = executor.following(cluster.follow());
+    let mut executor = executor.with_membership_changes(cluster.follow());
     let mut random = Seed(4).stream("faults");
     let mut fault = fault("membership");
     for replaced in 1..=3 {
@@ -195,7 +195,7 @@ async fn clients_and_participants_continue_after_every_node_was_replaced() {
     let former = [1, 2, 3].map(Member::Coordinator);
     assert_eq!(cluster.former(), former);
     assert!(former.iter().all(|member| cluster.process(*member).is_none()));
-    executor.keep_up().unwrap();
+    executor.refresh_membership().unwrap();
     let (_, _, answer) = executor.perform(recorder.new_process(), deposit()).await;
     assert_eq!(answer, Some(Answer::Committed));
 }

@@ -10,7 +10,7 @@ use crate::history::{Action, Kind, Step, Tx};
 /// A transaction that appends to lists or reads them.
 pub(super) struct Txn<'a> {
     tx: Option<Tx>,
-    pub(super) fate: LikelyOutcome,
+    pub(super) outcome: LikelyOutcome,
     /// The history line of its first request.
     pub(super) asked: u64,
     /// The line that reported its commit to a client.
@@ -78,13 +78,13 @@ impl<'a> Lists<'a> {
             }
         }
         for attempt in &transactions.unnamed {
-            let fate = if attempt.kind() == Kind::Fail {
+            let outcome = if attempt.kind() == Kind::Fail {
                 LikelyOutcome::Aborted
             } else {
                 LikelyOutcome::Unknown
             };
             let steps = attempt.call().steps();
-            let mut txn = Txn::new(None, fate, attempt.invoked.index, &[steps], &mut |step| {
+            let mut txn = Txn::new(None, outcome, attempt.invoked.index, &[steps], &mut |step| {
                 lists.names.number(step, &mut numbers)
             });
             txn.line = attempt.line();
@@ -133,7 +133,7 @@ impl<'a> Lists<'a> {
         for txn in self
             .txns
             .iter()
-            .filter(|txn| txn.fate == LikelyOutcome::Committed)
+            .filter(|txn| txn.outcome == LikelyOutcome::Committed)
         {
             for read in &txn.reads {
                 let order = &mut orders[read.list as usize];
@@ -153,8 +153,8 @@ impl<'a> Lists<'a> {
                     && !self.ambiguous.contains(value)
                 {
                     let txn = &mut self.txns[*writer as usize];
-                    if txn.fate == LikelyOutcome::Unknown {
-                        txn.fate = LikelyOutcome::Committed;
+                    if txn.outcome == LikelyOutcome::Unknown {
+                        txn.outcome = LikelyOutcome::Committed;
                     }
                 }
             }
@@ -190,7 +190,7 @@ impl<'a> Lists<'a> {
         for txn in self
             .txns
             .iter()
-            .filter(|txn| txn.fate == LikelyOutcome::Committed)
+            .filter(|txn| txn.outcome == LikelyOutcome::Committed)
         {
             findings.count("committed", u64::from(txn.tx.is_some()));
             for read in &txn.reads {
@@ -214,7 +214,7 @@ impl<'a> Lists<'a> {
                 );
             }
             match self.writer(list, *value) {
-                Some(writer) if self.txns[writer as usize].fate == LikelyOutcome::Aborted => {
+                Some(writer) if self.txns[writer as usize].outcome == LikelyOutcome::Aborted => {
                     let txn = &self.txns[writer as usize];
                     let what = format!("G1a: {name} has {value} of {txn}, which was aborted: {order:?}");
                     findings.violate("G1a_aborted_read", what, Some(txn.line));
@@ -249,7 +249,7 @@ impl<'a> Lists<'a> {
             // `judge_order` checked only the list's order for aborted values. This read diverges from it, so it needs its own check.
             for value in read.values {
                 if let Some(writer) = self.writer(read.list, *value)
-                    && self.txns[writer as usize].fate == LikelyOutcome::Aborted
+                    && self.txns[writer as usize].outcome == LikelyOutcome::Aborted
                 {
                     let what = format!(
                         "G1a: {txn} read {value} in {name}, of {}, which was aborted",
@@ -352,7 +352,7 @@ fn of_known<'a>(
     };
     let mut txn = Txn::new(
         Some(tx),
-        transaction.fate(),
+        transaction.outcome(),
         first.invoked.index,
         &requests,
         number,
@@ -367,14 +367,14 @@ fn of_known<'a>(
 impl<'a> Txn<'a> {
     fn new(
         tx: Option<Tx>,
-        fate: LikelyOutcome,
+        outcome: LikelyOutcome,
         asked: u64,
         requests: &[&'a [Step]],
         number: &mut dyn FnMut(&'a Step) -> u32,
     ) -> Self {
         let mut txn = Self {
             tx,
-            fate,
+            outcome,
             asked,
             reported: None,
             line: asked,

@@ -81,8 +81,8 @@ impl Checker for Append {
         search(&mut graph, &lists, &mut findings);
         findings.count("edges", graph.len() as u64);
         findings.count("steps", graph.steps);
-        needs::something(&mut findings, "appends");
-        needs::something(&mut findings, "reads");
+        needs::nonzero_count(&mut findings, "appends");
+        needs::nonzero_count(&mut findings, "reads");
         findings
     }
 }
@@ -92,7 +92,7 @@ fn edges(lists: &Lists<'_>) -> Vec<Edge> {
     let mut edges = Vec::new();
     let committed = |list: u32, value: u64| {
         let writer = lists.writer(list, value)?;
-        (lists.txns[writer as usize].fate == LikelyOutcome::Committed).then_some(writer)
+        (lists.txns[writer as usize].outcome == LikelyOutcome::Committed).then_some(writer)
     };
     let mut add = |from: u32, to: u32, why, list, value| {
         edges.push(Edge {
@@ -115,7 +115,7 @@ fn edges(lists: &Lists<'_>) -> Vec<Edge> {
         .txns
         .iter()
         .enumerate()
-        .filter(|(_, txn)| txn.fate == LikelyOutcome::Committed)
+        .filter(|(_, txn)| txn.outcome == LikelyOutcome::Committed)
     {
         let reader = reader as u32;
         for read in &txn.reads {
@@ -147,7 +147,7 @@ fn add_real_time_edges(lists: &Lists<'_>, edges: &mut Vec<Edge>) -> usize {
         .txns
         .iter()
         .enumerate()
-        .filter(|(_, txn)| txn.fate == LikelyOutcome::Committed)
+        .filter(|(_, txn)| txn.outcome == LikelyOutcome::Committed)
     {
         // The opening transaction precedes all others.
         if number > 0 {

@@ -14,11 +14,11 @@ use crate::cluster::error::QueryError;
 /// Timeout of a statement.
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// How long MariaDB may take to detach a prepared transaction from a connection that has already left the process list.
-const FREED_AFTER: Duration = Duration::from_millis(200);
+const DETACH_DELAY: Duration = Duration::from_millis(200);
 
 /// MariaDB's code for too many connections.
-const TOO_MANY: u16 = 1040;
-const RETRY_EVERY: Duration = Duration::from_millis(5);
+const TOO_MANY_CONNECTIONS: u16 = 1040;
+const RETRY_INTERVAL: Duration = Duration::from_millis(5);
 
 /// A row of a query, with its columns as text.
 pub type Row = Vec<Option<String>>;
@@ -98,7 +98,7 @@ impl Database {
                 // While the connection that prepared the transaction is open, no other connection can roll it back.
                 self.close_connections(deadline)?;
                 // The server detaches the transaction in two steps, and a rollback between them has no effect.
-                std::thread::sleep(FREED_AFTER);
+                std::thread::sleep(DETACH_DELAY);
                 while let Err(error) = self.query(&format!("xa rollback {id}")) {
                     if self.xa_id(transaction)?.is_none() {
                         return Ok(false);
@@ -196,8 +196,8 @@ async fn query_mariadb(url: &str, sql: &str) -> Result<Vec<Row>, QueryError> {
     let mut connection = loop {
         match Conn::from_url(url).await {
             // Any other client can occupy the connection reserved for administrators, until the server has refused that client.
-            Err(mysql_async::Error::Server(refused)) if refused.code == TOO_MANY => {
-                tokio::time::sleep(RETRY_EVERY).await;
+            Err(mysql_async::Error::Server(refused)) if refused.code == TOO_MANY_CONNECTIONS => {
+                tokio::time::sleep(RETRY_INTERVAL).await;
             }
             connected => break connected?,
         }

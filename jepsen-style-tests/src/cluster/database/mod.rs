@@ -138,7 +138,7 @@ impl Database {
     }
 
     /// Starts the server with its data, and waits until it accepts connections. If the server is still running, kills it first.
-    pub fn start_again(&mut self) -> Result<(), DatabaseError> {
+    pub fn restart(&mut self) -> Result<(), DatabaseError> {
         match &mut self.server {
             DatabaseServer::Postgres(server) => server.restart()?,
             DatabaseServer::MariaDb(server) => server.restart()?,

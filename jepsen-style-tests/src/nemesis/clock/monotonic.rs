@@ -72,7 +72,7 @@ impl Fault for MonotonicOffset {
         }
     }
 
-    fn lasts(&self, random: &mut StdRng) -> Duration {
+    fn draw_duration(&self, random: &mut StdRng) -> Duration {
         Duration::from_millis(random.random_range(1500..4500))
     }
 
@@ -125,7 +125,7 @@ impl Fault for MonotonicOffset {
                 .collect();
             cluster.kill_together(&members)?;
             for member in &members {
-                cluster.start_again(*member)?;
+                cluster.start_process(*member)?;
             }
             cluster.note_healed();
             cluster.wait_until_healthy(HEALTHY_TIMEOUT).await?;

@@ -81,7 +81,7 @@ impl Fault for Clock {
         unavailable()
     }
 
-    fn lasts(&self, random: &mut StdRng) -> Duration {
+    fn draw_duration(&self, random: &mut StdRng) -> Duration {
         Duration::from_millis(random.random_range(1500..4500))
     }
 

@@ -24,7 +24,7 @@ impl Fault for ConnectionExhaustion {
         "database-exhausted"
     }
 
-    fn lasts(&self, random: &mut StdRng) -> Duration {
+    fn draw_duration(&self, random: &mut StdRng) -> Duration {
         Duration::from_millis(random.random_range(200..3000))
     }
 

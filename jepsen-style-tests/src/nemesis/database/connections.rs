@@ -23,7 +23,7 @@ impl Fault for ConnectionLoss {
         "database-connections"
     }
 
-    fn lasts(&self, _: &mut StdRng) -> Duration {
+    fn draw_duration(&self, _: &mut StdRng) -> Duration {
         Duration::ZERO
     }
 

@@ -72,7 +72,7 @@ impl Fault for DatabaseDiskFull {
         true
     }
 
-    fn lasts(&self, random: &mut StdRng) -> Duration {
+    fn draw_duration(&self, random: &mut StdRng) -> Duration {
         Duration::from_millis(random.random_range(500..3000))
     }
 
@@ -116,7 +116,7 @@ impl Fault for DatabaseDiskFull {
             // A server without space for its write-ahead log has exited, or blocks.
             let answers = cluster.at_database(member, |database| Ok(database.query("select 1").is_ok()))?;
             if !answers {
-                cluster.at_database(member, |database| database.start_again())?;
+                cluster.at_database(member, |database| database.restart())?;
             }
             cluster.note_healed();
             cluster.wait_until_healthy(HEALTHY_TIMEOUT).await?;

@@ -1,9 +1,9 @@
 //! Faults of the participants' database servers. Each affects one server, and heals it.
 
-mod by_hand;
 mod connection_exhaustion;
 mod connections;
 mod full_disk;
+mod manual_rollback;
 mod server;
 mod user;
 
@@ -18,7 +18,7 @@ use crate::store::reply_log::{self, BindingReplies};
 pub(super) fn all() -> Vec<Box<dyn Fault>> {
     let mut faults = server::all();
     faults.push(Box::new(connections::ConnectionLoss::default()));
-    faults.push(Box::new(by_hand::ManualRollback::default()));
+    faults.push(Box::new(manual_rollback::ManualRollback::default()));
     faults.push(Box::new(connection_exhaustion::ConnectionExhaustion::default()));
     faults.push(Box::new(user::UserRotation::default()));
     faults.push(Box::new(full_disk::DatabaseDiskFull::default()));

@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 use super::{Fault, FaultEffect, HEALTHY_TIMEOUT, NemesisError, pick_member, replies};
 use crate::cluster::{Cluster, Database, Member};
 
-const POLL_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 struct ServerOutage {
     kind: ServerFault,
@@ -46,7 +46,7 @@ impl Fault for ServerOutage {
         }
     }
 
-    fn lasts(&self, random: &mut StdRng) -> Duration {
+    fn draw_duration(&self, random: &mut StdRng) -> Duration {
         Duration::from_millis(match self.kind {
             ServerFault::Killed => random.random_range(0..3000),
             ServerFault::Stopped => 0,
@@ -91,7 +91,7 @@ impl Fault for ServerOutage {
             else {
                 return Ok(None);
             };
-            cluster.at_database(member, Database::start_again)?;
+            cluster.at_database(member, Database::restart)?;
             cluster.note_healed();
             cluster.wait_until_healthy(HEALTHY_TIMEOUT).await?;
             if let Some(generation) = generation {
@@ -132,7 +132,7 @@ async fn wait_for_later_generation(
                 "{member} is still in generation {earlier} after the restart of its database server"
             )));
         }
-        sleep(POLL_EVERY).await;
+        sleep(POLL_INTERVAL).await;
     }
     Ok(())
 }

@@ -19,7 +19,7 @@ impl Fault for UserRotation {
         "database-user"
     }
 
-    fn lasts(&self, _: &mut StdRng) -> Duration {
+    fn draw_duration(&self, _: &mut StdRng) -> Duration {
         Duration::ZERO
     }
 
@@ -32,7 +32,7 @@ impl Fault for UserRotation {
             let member = pick_member(cluster, random)?;
             let earlier = cluster.rotate_user(member)?;
             cluster.kill_together(&[member])?;
-            cluster.start_again(member)?;
+            cluster.start_process(member)?;
             cluster.start_second(member)?;
             self.rotated = Some((member, earlier));
             Ok(format!(

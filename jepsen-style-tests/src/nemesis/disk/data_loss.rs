@@ -38,7 +38,7 @@ impl Fault for WipedFolder {
         }
     }
 
-    fn lasts(&self, random: &mut StdRng) -> Duration {
+    fn draw_duration(&self, random: &mut StdRng) -> Duration {
         Duration::from_millis(random.random_range(0..2000))
     }
 

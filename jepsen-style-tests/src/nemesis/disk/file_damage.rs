@@ -45,7 +45,7 @@ impl Fault for DamagedFile {
         }
     }
 
-    fn lasts(&self, random: &mut StdRng) -> Duration {
+    fn draw_duration(&self, random: &mut StdRng) -> Duration {
         Duration::from_millis(random.random_range(0..1000))
     }
 

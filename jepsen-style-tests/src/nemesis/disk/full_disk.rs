@@ -40,7 +40,7 @@ impl Fault for DiskFull {
         no_disks()
     }
 
-    fn lasts(&self, random: &mut StdRng) -> Duration {
+    fn draw_duration(&self, random: &mut StdRng) -> Duration {
         Duration::from_millis(random.random_range(500..3000))
     }
 

@@ -20,7 +20,7 @@ pub(super) use full_disk::{fill, remove};
 use rand::rngs::StdRng;
 use tokio::time::Instant;
 
-use super::target::{ELECTION, Target, process_of};
+use super::target::{LEADER_TIMEOUT, Target, process_of};
 use super::{Fault, FaultEffect, HEALTHY_TIMEOUT, NemesisError, Response};
 use crate::cluster::{Cluster, ClusterError, Disk, Member, disks_unavailable};
 use crate::network;
@@ -81,7 +81,7 @@ async fn restore_health(cluster: &mut Cluster, allowed: Option<Member>) -> Resul
                 None if cluster.process(member).is_some() => continue,
                 Some(_) | None => {}
             }
-            cluster.start_again(member)?;
+            cluster.start_process(member)?;
             cluster.note_healed();
         }
         // Passes all the remaining time to one call. Each call waits for the followers to reach the leader's current log index, so repeated

@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep};
 use super::saved_files::FolderCopy;
 use super::start::{Start, StartOutcome, TIMEOUT};
 use super::{
-    ELECTION, Fault, FaultEffect, HEALTHY_TIMEOUT, NemesisError, Response, Target, failed, one_of,
+    Fault, FaultEffect, HEALTHY_TIMEOUT, LEADER_TIMEOUT, NemesisError, Response, Target, failed, one_of,
     restore_health,
 };
 use crate::cluster::{Cluster, Member};
@@ -31,7 +31,7 @@ const REFUSALS: [&str; 4] = [
 ];
 /// Timeout of a graceful shutdown.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(180);
-const POLL_EVERY: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Fault that restarts a process from a stale copy of its data, then restores the current data.
 ///
@@ -73,7 +73,7 @@ impl Fault for OldCopy {
         }
     }
 
-    fn lasts(&self, random: &mut StdRng) -> Duration {
+    fn draw_duration(&self, random: &mut StdRng) -> Duration {
         Duration::from_millis(random.random_range(1000..3000))
     }
 
@@ -88,7 +88,7 @@ impl Fault for OldCopy {
             cluster.kill_together(&[member])?;
             let old = FolderCopy::of(cluster, member, part(member)).await;
             let old = old.map_err(failed(format!("cannot copy the data of {member}")))?;
-            cluster.start_again(member)?;
+            cluster.start_process(member)?;
             cluster.wait_until_healthy(HEALTHY_TIMEOUT).await?;
             self.taken = Some(NodeCopy { member, old, at_copy });
             Ok(format!(
@@ -124,7 +124,7 @@ impl NodeCopy {
         let now = self.wait_for_progress(cluster).await?;
         // Stops the process gracefully, so that the node's table is complete.
         cluster.terminate(member)?;
-        cluster.wait_for_end(member, SHUTDOWN_TIMEOUT).await?;
+        cluster.wait_for_exit(member, SHUTDOWN_TIMEOUT).await?;
         let newest = FolderCopy::of(cluster, member, part(member)).await;
         let newest = newest.map_err(failed(format!("cannot copy the data of {member}")))?;
         self.old.restore().await.map_err(failed(member))?;
@@ -154,14 +154,14 @@ impl NodeCopy {
 
     /// Waits until a coordinator node can detect the copy, which needs later entries and a later term in its table.
     async fn wait_for_progress(&self, cluster: &Cluster) -> Result<Progress, NemesisError> {
-        let deadline = Instant::now() + ELECTION;
+        let deadline = Instant::now() + LEADER_TIMEOUT;
         loop {
             let now = progress_of(cluster, self.member).await?;
             let is_participant = matches!(self.member, Member::Participant(_));
             if is_participant || self.is_outdated(now) || Instant::now() >= deadline {
                 return Ok(now);
             }
-            sleep(POLL_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -260,7 +260,7 @@ async fn progress_of(cluster: &Cluster, member: Member) -> Result<Progress, Neme
     let Member::Coordinator(node) = member else {
         return Ok(Progress::default());
     };
-    let status = cluster.wait_for_status(node, ELECTION).await;
+    let status = cluster.wait_for_status(node, LEADER_TIMEOUT).await;
     let status = status.ok_or_else(|| NemesisError::Other(format!("{member} does not answer")))?;
     Ok(Progress {
         term: status.epoch,

@@ -51,7 +51,7 @@ impl Fault for PowerLoss {
         no_disks().or_else(shutdown::unavailable)
     }
 
-    fn lasts(&self, random: &mut StdRng) -> Duration {
+    fn draw_duration(&self, random: &mut StdRng) -> Duration {
         Duration::from_millis(random.random_range(0..2000))
     }
 

@@ -52,7 +52,7 @@ impl Start {
         let log = cluster.log(member);
         let length = std::fs::metadata(&log).map(|metadata| metadata.len());
         let from = length.map_err(failed(log.display()))?;
-        cluster.start_again(member)?;
+        cluster.start_process(member)?;
         Ok(Self { member, log, from })
     }
 
@@ -77,7 +77,7 @@ impl Start {
                 Err(ClusterError::TimedOut { .. }) => return Ok(StartOutcome::TimedOut),
                 // An earlier fault may have caused this exit.
                 Err(ClusterError::Ended { member, .. }) if cluster.take_excused_exit(member) => {
-                    cluster.start_again(member)?;
+                    cluster.start_process(member)?;
                 }
                 Err(error) => return Err(error.into()),
             }

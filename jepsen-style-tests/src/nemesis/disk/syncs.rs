@@ -15,7 +15,7 @@ use super::{Fault, FaultEffect, NemesisError, Response, failed, one_process, res
 use crate::cluster::{Cluster, Member};
 
 /// Timeout for a process to sync, and to exit after the failure. Ample for a busy machine, because exceeding it fails the run.
-const END: Duration = Duration::from_secs(180);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(180);
 /// System calls that sync.
 const SYNCS: &str = "fsync,fdatasync,sync_file_range";
 
@@ -93,7 +93,7 @@ impl Fault for SyncNemesis {
     }
 
     /// strace reports a call only when it returns, so the fault has to last longer than one delayed call.
-    fn lasts(&self, random: &mut StdRng) -> Duration {
+    fn draw_duration(&self, random: &mut StdRng) -> Duration {
         Duration::from_millis(match self.sync_fault {
             SyncFault::Error => random.random_range(200..2000),
             SyncFault::Stall => random.random_range(1500..3000),
@@ -135,7 +135,7 @@ impl Fault for SyncNemesis {
             let FailingSyncs { member, process, .. } = begun;
             // A failed sync has to end the process. A slow one need not.
             let ended = match self.sync_fault {
-                SyncFault::Error => cluster.wait_for_end(member, END).await.ok(),
+                SyncFault::Error => cluster.wait_for_exit(member, EXIT_TIMEOUT).await.ok(),
                 SyncFault::Stall => cluster.exit_status(member)?,
             };
             let calls = begun.injection.detach().await.map_err(failed(member))?;
@@ -180,7 +180,7 @@ mod tests {
             let mut stall = SyncNemesis::new(SyncFault::Stall);
             (_, _, stall.delay) = stall.sync_fault.draw(&mut random);
             assert!(
-                stall.lasts(&mut random) > stall.delay + Duration::from_secs(1),
+                stall.draw_duration(&mut random) > stall.delay + Duration::from_secs(1),
                 "{seed}"
             );
         }

@@ -85,7 +85,7 @@ impl Answers {
         let mut sums: BTreeMap<String, u64> = BTreeMap::new();
         for (group, (times, _)) in &self.counted {
             *sums
-                .entry(format!("{} {}", group.method, group.answer.word()))
+                .entry(format!("{} {}", group.method, group.answer.label()))
                 .or_default() += times;
         }
         let answered = self
@@ -110,7 +110,7 @@ impl Answers {
     }
 
     /// Adds the counts of another set.
-    pub(super) fn absorb(&mut self, other: Self) {
+    pub(super) fn merge(&mut self, other: Self) {
         for (group, (more, one)) in other.counted {
             let (times, example) = self.counted.entry(group).or_default();
             *times += more;
@@ -165,7 +165,7 @@ mod tests {
         assert_eq!(answers.summary(), None);
         answers.add([answer(Reaction::Yes), answer(Reaction::No), answer(Reaction::Yes)]);
         let mut all = Answers::default();
-        all.absorb(answers);
+        all.merge(answers);
         assert_eq!(
             all.summary().unwrap(),
             "1 Prepare no, 1 Prepare nothing (silence), 2 Prepare yes"

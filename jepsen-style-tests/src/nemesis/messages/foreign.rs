@@ -125,7 +125,7 @@ impl OtherCluster {
             .has_reply_to_recorded(false)
             .then(|| answers.summary())
             .flatten();
-        self.answers.absorb(answers);
+        self.answers.merge(answers);
         Ok(format!(
             "messages of the cluster {FOREIGN_CLUSTER:?} to all processes"
         ))
@@ -245,7 +245,7 @@ impl Fault for OtherCluster {
         "other-cluster"
     }
 
-    fn lasts(&self, random: &mut StdRng) -> Duration {
+    fn draw_duration(&self, random: &mut StdRng) -> Duration {
         Duration::from_millis(random.random_range(100..500))
     }
 

@@ -63,7 +63,7 @@ impl Fault for Garbage {
         "garbage"
     }
 
-    fn lasts(&self, random: &mut StdRng) -> Duration {
+    fn draw_duration(&self, random: &mut StdRng) -> Duration {
         Duration::from_millis(random.random_range(100..500))
     }
 
@@ -83,7 +83,7 @@ impl Fault for Garbage {
                 answers.add(answered?);
             }
             self.latest = answers.summary();
-            self.answers.absorb(answers);
+            self.answers.merge(answers);
             let what =
                 "noise, HTTP/1, broken HTTP/2 and TLS, truncated and oversized messages to all processes";
             Ok(what.to_owned())

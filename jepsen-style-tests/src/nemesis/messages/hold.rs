@@ -43,7 +43,7 @@ impl Fault for Hold {
         "hold-messages"
     }
 
-    fn lasts(&self, random: &mut StdRng) -> Duration {
+    fn draw_duration(&self, random: &mut StdRng) -> Duration {
         Duration::from_millis(random.random_range(300..1500))
     }
 
@@ -104,7 +104,7 @@ impl Fault for Hold {
             holding.collect_held(cluster).await?;
             if holding.restart {
                 cluster.kill_together(&[holding.at])?;
-                cluster.start_again(holding.at)?;
+                cluster.start_process(holding.at)?;
                 cluster.note_healed();
                 cluster.wait_until_healthy(HEALTHY_TIMEOUT).await?;
             }
@@ -113,7 +113,7 @@ impl Fault for Hold {
             };
             let answers = holding.deliver_late(cluster, process).await?;
             let summary = answers.summary();
-            self.answers.absorb(answers);
+            self.answers.merge(answers);
             Ok(summary
                 .map(|summary| format!("{} held; delivered late: {summary}", holding.held.len()).into()))
         }
@@ -144,7 +144,7 @@ impl ActiveHold {
         loop {
             let mut envelopes = Vec::new();
             for recorded in &self.held {
-                envelopes.extend(to_participants::again(
+                envelopes.extend(to_participants::duplicates(
                     &self.call_log,
                     process,
                     recorded,

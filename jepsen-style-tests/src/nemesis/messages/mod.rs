@@ -33,7 +33,7 @@ pub(super) fn all() -> Vec<Box<dyn Fault>> {
     let shared = recorded_calls::SharedCalls::default();
     vec![
         Box::new(hold::Hold::default()),
-        Box::new(replay::Replay::soon(shared.clone())),
+        Box::new(replay::Replay::while_retained(shared.clone())),
         Box::new(replay::Replay::after_forgetting(shared.clone())),
         Box::new(foreign::OtherCluster::new(shared)),
         Box::new(garbage::Garbage::default()),

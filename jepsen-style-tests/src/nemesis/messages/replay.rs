@@ -39,7 +39,7 @@ pub(super) struct Replay {
 
 impl Replay {
     /// Replays messages of retained transactions.
-    pub(super) fn soon(shared: SharedCalls) -> Self {
+    pub(super) fn while_retained(shared: SharedCalls) -> Self {
         Self {
             after_forgetting: false,
             shared,
@@ -53,7 +53,7 @@ impl Replay {
     pub(super) fn after_forgetting(shared: SharedCalls) -> Self {
         Self {
             after_forgetting: true,
-            ..Self::soon(shared)
+            ..Self::while_retained(shared)
         }
     }
 
@@ -104,7 +104,7 @@ impl Replay {
             let Some(process) = cluster.process(recorded.to) else {
                 continue;
             };
-            envelopes.extend(to_participants::again(
+            envelopes.extend(to_participants::duplicates(
                 &self.call_log,
                 process,
                 recorded,
@@ -151,13 +151,13 @@ impl Replay {
         self.wait_for_commit(cluster).await?;
         let chosen = self.choose(cluster, random);
         let mut answers = self.to_participants(cluster, &chosen, random).await?;
-        answers.absorb(self.to_coordinators(cluster, &chosen, random).await?);
+        answers.merge(self.to_coordinators(cluster, &chosen, random).await?);
         let number = random.random_range(1..=participants(cluster).len() as u64);
         let restarted = Member::Participant(number);
         // Fetches the participant's recorded calls first, because the kill would lose them.
         self.call_log.refresh(cluster).await?;
         cluster.kill_together(&[restarted])?;
-        cluster.start_again(restarted)?;
+        cluster.start_process(restarted)?;
         cluster.note_healed();
         cluster.wait_until_healthy(HEALTHY_TIMEOUT).await?;
         let chosen: Vec<RecordedCall> = self
@@ -166,12 +166,12 @@ impl Replay {
             .chain(chosen)
             .filter(|recorded| recorded.to == restarted)
             .collect();
-        answers.absorb(self.to_participants(cluster, &chosen, random).await?);
+        answers.merge(self.to_participants(cluster, &chosen, random).await?);
         self.latest = answers
             .has_reply_to_recorded(self.after_forgetting)
             .then(|| answers.summary())
             .flatten();
-        self.answers.absorb(answers);
+        self.answers.merge(answers);
         let recorded = self.call_log.recorded().len();
         Ok(format!(
             "replayed some of {recorded} recorded calls, also to wrong receivers; then killed and restarted {restarted}, and \
@@ -192,7 +192,7 @@ impl Fault for Replay {
         self.after_forgetting.then_some(WINDOW)
     }
 
-    fn lasts(&self, random: &mut StdRng) -> Duration {
+    fn draw_duration(&self, random: &mut StdRng) -> Duration {
         // The fault is complete when `begin` returns; this is the time for its consequences.
         Duration::from_millis(random.random_range(100..500))
     }

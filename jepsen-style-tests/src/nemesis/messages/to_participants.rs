@@ -77,7 +77,7 @@ pub(crate) fn late<M>(message: M) -> tonic::Request<M> {
 }
 
 /// One to three copies of the message, addressed to its original receiver.
-pub(super) fn again(
+pub(super) fn duplicates(
     call_log: &RecordedCalls,
     process: u32,
     recorded: &RecordedCall,

@@ -22,7 +22,7 @@ const REASON: &str = "Too many open files";
 const WIDTH: usize = 300;
 /// Timeout of a new connection. Short, because the process accepts the connection as soon as it has closed another file, which would hide
 /// the limit's effect.
-const CONNECTION: Duration = Duration::from_secs(1);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) struct FileDescriptors {
     limited: Option<LimitedProcess>,
@@ -53,7 +53,7 @@ impl Fault for FileDescriptors {
         unavailable()
     }
 
-    fn lasts(&self, random: &mut StdRng) -> Duration {
+    fn draw_duration(&self, random: &mut StdRng) -> Duration {
         Duration::from_millis(random.random_range(1500..6000))
     }
 
@@ -129,7 +129,7 @@ impl LimitedProcess {
                 Member::Participant(number) => cluster.store_status(number).await.is_some(),
             }
         };
-        let answers = timeout(CONNECTION, status).await.unwrap_or(false);
+        let answers = timeout(CONNECT_TIMEOUT, status).await.unwrap_or(false);
         if cluster.exit_status(member)?.is_some() {
             return Ok(None);
         }

@@ -48,7 +48,7 @@ impl Fault for Kill {
         }
     }
 
-    fn lasts(&self, random: &mut StdRng) -> Duration {
+    fn draw_duration(&self, random: &mut StdRng) -> Duration {
         Duration::from_millis(match self.target {
             Target::Leader | Target::Participant | Target::Several => random.random_range(200..3000),
             // Long enough to check that the other nodes keep committing.
@@ -87,7 +87,7 @@ impl Fault for Kill {
             let killed = std::mem::take(&mut self.killed);
             let mut again = BTreeMap::new();
             for (member, process) in &killed {
-                cluster.start_again(*member)?;
+                cluster.start_process(*member)?;
                 again.insert(*member, (*process, cluster.process(*member)));
             }
             cluster.note_healed();

@@ -16,7 +16,7 @@ use crate::cluster::{Cluster, Member};
 use crate::nemesis::target::{Target, process_of};
 use crate::nemesis::{Fault, FaultEffect, HEALTHY_TIMEOUT, NemesisError};
 
-const POLL_EVERY: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 pub(super) struct Memory {
     limited: Option<(Member, u32, MemoryLimit)>,
@@ -60,7 +60,7 @@ impl Fault for Memory {
         unavailable()
     }
 
-    fn lasts(&self, random: &mut StdRng) -> Duration {
+    fn draw_duration(&self, random: &mut StdRng) -> Duration {
         Duration::from_millis(random.random_range(1500..5000))
     }
 
@@ -97,7 +97,7 @@ impl Fault for Memory {
             // On a busy machine the process may not have allocated yet.
             let deadline = Instant::now() + HEALTHY_TIMEOUT;
             while limit.hits() == 0 && cluster.exit_status(member)?.is_none() && Instant::now() < deadline {
-                sleep(POLL_EVERY).await;
+                sleep(POLL_INTERVAL).await;
             }
             let hits = limit.hits();
             let lifted = spawn_blocking(move || limit.lift()).await;

@@ -13,7 +13,7 @@ use crate::cluster::{Cluster, Member};
 use crate::nemesis::target::{Target, names};
 use crate::nemesis::{Fault, FaultEffect, HEALTHY_TIMEOUT, NemesisError};
 
-const POLL_EVERY: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 pub(super) struct Pause {
     target: Target,
@@ -64,7 +64,7 @@ impl Fault for Pause {
         }
     }
 
-    fn lasts(&self, random: &mut StdRng) -> Duration {
+    fn draw_duration(&self, random: &mut StdRng) -> Duration {
         Duration::from_millis(match self.length {
             Length::Usual => random.random_range(1500..6000),
             Length::Long => random.random_range(6000..7500),
@@ -86,7 +86,7 @@ impl Fault for Pause {
             // SIGSTOP takes effect when the process is next scheduled.
             let deadline = Instant::now() + HEALTHY_TIMEOUT;
             while !are_stopped(cluster, &members) && Instant::now() < deadline {
-                sleep(POLL_EVERY).await;
+                sleep(POLL_INTERVAL).await;
             }
             Ok(format!("SIGSTOP of {}", names(&members)))
         }

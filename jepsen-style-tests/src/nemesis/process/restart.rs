@@ -26,7 +26,7 @@ impl Fault for RollingRestart {
         "rolling-restart"
     }
 
-    fn lasts(&self, _: &mut StdRng) -> Duration {
+    fn draw_duration(&self, _: &mut StdRng) -> Duration {
         Duration::ZERO
     }
 

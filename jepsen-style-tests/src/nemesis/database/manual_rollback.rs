@@ -24,12 +24,12 @@ use crate::wire::store_client::StoreClient;
 use crate::wire::{Add, SettleRequest, Step, Steps, step};
 
 /// Timeout of the transaction, and of all attempts.
-const SUBMIT: Duration = Duration::from_secs(60);
+const SUBMIT_TIMEOUT: Duration = Duration::from_secs(60);
 /// Time in which the participant has to report the loss. Disks may stall for ten seconds.
-const REPORT: Duration = Duration::from_secs(60);
+const REPORT_TIMEOUT: Duration = Duration::from_secs(60);
 /// The cell (a key in the participant's test store) that the fault's transaction changes.
 const CELL: &str = "by-hand";
-const POLL_EVERY: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Fault that rolls back the prepared branch of a committed transaction. It submits that transaction itself, on a cell that no other
 /// transaction uses, so the lost write has no further effect.
@@ -43,7 +43,7 @@ impl Fault for ManualRollback {
         "database-rollback"
     }
 
-    fn lasts(&self, _: &mut StdRng) -> Duration {
+    fn draw_duration(&self, _: &mut StdRng) -> Duration {
         Duration::ZERO
     }
 
@@ -85,7 +85,7 @@ impl Fault for ManualRollback {
             if acknowledges_commit(cluster, member, transaction).await? {
                 return Ok(Some(accepted));
             }
-            let deadline = Instant::now() + REPORT;
+            let deadline = Instant::now() + REPORT_TIMEOUT;
             loop {
                 if replies(cluster, member)?.committed.contains(&transaction) {
                     return Ok(Some(accepted));
@@ -98,7 +98,7 @@ impl Fault for ManualRollback {
                             "{member} refuses to settle the lost {transaction}: {error}"
                         ))));
                     }
-                    Err(_) => sleep(POLL_EVERY).await,
+                    Err(_) => sleep(POLL_INTERVAL).await,
                 }
             }
             if let Err(error) = repeat_commit(cluster, member, transaction).await? {
@@ -170,7 +170,7 @@ async fn repeat_commit(
     transaction: Tx,
 ) -> Result<Result<(), tonic::Status>, NemesisError> {
     let commit = commit_request(member, transaction)?;
-    let deadline = Instant::now() + REPORT;
+    let deadline = Instant::now() + REPORT_TIMEOUT;
     for channel in channels(cluster, &Caller::Node, member)? {
         let mut client = ParticipantClient::new(channel);
         // A refused Commit also raises an alarm, which fails the run.
@@ -178,7 +178,7 @@ async fn repeat_commit(
             if Instant::now() > deadline {
                 return Ok(Err(error));
             }
-            sleep(POLL_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
     Ok(Ok(()))
@@ -212,12 +212,12 @@ fn branch(member: Member) -> Result<(ParticipantId, Operation), NemesisError> {
 async fn commit_and_roll_back(cluster: &mut Cluster, member: Member) -> Result<Tx, NemesisError> {
     let name: ClusterId = CLUSTER.parse().map_err(other)?;
     let client = cluster.client(name).map_err(other)?;
-    let deadline = Instant::now() + SUBMIT;
+    let deadline = Instant::now() + SUBMIT_TIMEOUT;
     loop {
         let transaction = client.new_transaction();
         let branches = vec![branch(member)?];
         match client
-            .submit(transaction, branches, SUBMIT)
+            .submit(transaction, branches, SUBMIT_TIMEOUT)
             .await
             .map_err(other)?
         {
