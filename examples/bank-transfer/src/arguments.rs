@@ -19,11 +19,11 @@ use crate::{AccountError, BankName};
 /// Limits a run to one hour, because the audit keeps a few hundred bytes in memory for every transfer.
 const MAX_SECONDS: usize = 3600;
 /// Allowed intervals between kills. Restarting a killed process takes a second, hence the minimum.
-const KILL_EVERY: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_secs(3600);
+const KILL_INTERVAL_RANGE: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_secs(3600);
 /// Maximum processes per bank, because all processes of a run share one [`PortBlock`](local_processes::PortBlock).
 const MAX_PROCESSES: i64 = 8;
 /// Allowed intervals between audits. An audit blocks new transfers for tens of milliseconds, hence the minimum.
-const AUDIT_EVERY: RangeInclusive<Duration> = Duration::from_millis(20)..=Duration::from_secs(3600);
+const AUDIT_INTERVAL_RANGE: RangeInclusive<Duration> = Duration::from_millis(20)..=Duration::from_secs(3600);
 
 /// Transfers between two banks, each applied at both or at neither, while processes are killed.
 ///
@@ -97,17 +97,17 @@ pub(crate) struct RunArguments {
     #[arg(long, conflicts_with_all = ["kill_leader_every", "kill_bank_every", "kill_database_every"])]
     pub(crate) no_faults: bool,
     /// Kill the leader at this interval, such as 5s, whenever all three coordinators have caught up.
-    #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = duration(KILL_EVERY))]
+    #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = duration(KILL_INTERVAL_RANGE))]
     pub(crate) kill_leader_every: Option<Duration>,
     /// Kill the banks in turn at this interval, whenever both are up. Without --kill-database-every, their database
     /// servers are killed in turn with them.
-    #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = duration(KILL_EVERY))]
+    #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = duration(KILL_INTERVAL_RANGE))]
     pub(crate) kill_bank_every: Option<Duration>,
     /// Kill the database servers in turn at this interval, whenever both banks are up.
-    #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = duration(KILL_EVERY))]
+    #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = duration(KILL_INTERVAL_RANGE))]
     pub(crate) kill_database_every: Option<Duration>,
     /// Audit the sum of all accounts at this interval, such as 200ms, each time in a transaction.
-    #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = duration(AUDIT_EVERY))]
+    #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = duration(AUDIT_INTERVAL_RANGE))]
     pub(crate) audit_every: Option<Duration>,
     /// Watch the processes with a private Prometheus server and these alert rules, such as deploy/monitoring/alerts.yml. The run fails if
     /// an alert fires.

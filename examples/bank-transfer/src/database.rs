@@ -145,7 +145,7 @@ impl Database {
     }
 
     /// Restarts a killed server with its data, and waits until it accepts connections.
-    pub async fn start_again(&self) -> Result<(), DatabaseError> {
+    pub async fn restart(&self) -> Result<(), DatabaseError> {
         self.with_server(|server| match server {
             Server::Postgres(server) => Ok(server.restart()?),
             Server::MariaDb(server) => Ok(server.restart()?),

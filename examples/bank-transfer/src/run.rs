@@ -20,7 +20,7 @@ use crate::harness::alerts::AlertMonitor;
 use crate::harness::certificates::{self, APPLICATION};
 use crate::harness::cluster::{CLUSTER, Cluster, Programs, Tls};
 use crate::harness::faults::{FaultError, Faults, InjectedFaults};
-use crate::harness::observer::{Observer, POLL_EVERY};
+use crate::harness::observer::{Observer, POLL_INTERVAL};
 use crate::harness::schedule::{Extent, Schedule};
 use crate::harness::tls_change::{ChangeUnderLoad, TlsChange, TlsChangeError};
 use crate::plural::counted;
@@ -33,7 +33,7 @@ use crate::workload::progress::Progress;
 /// Timeout of the cluster's start. It takes about two seconds.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 /// Timeout for all transactions to finish everywhere after the load. Killed processes are restarted before this wait begins.
-const REST_TIMEOUT: Duration = Duration::from_secs(60);
+const QUIESCENCE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Options of a run.
 #[derive(Clone, Debug)]
@@ -138,7 +138,7 @@ pub async fn run(options: Options, progress: &Progress) -> Result<Report, RunErr
         logs: cluster.log_tails(),
     })?;
     if !report.holds() {
-        progress.say(&cluster.log_tails());
+        progress.print_event(&cluster.log_tails());
     }
     Ok(report)
 }
@@ -231,7 +231,7 @@ async fn run_and_audit(
                     progress: progressing,
                     injected: InjectedFaults::default(),
                 };
-                Ok(under_load.carry_out(change).await?)
+                Ok(under_load.execute(change).await?)
             }
             _ => {
                 let faults = Faults::new(cluster, observing, options.schedule, progressing, extent);
@@ -263,7 +263,7 @@ async fn run_and_audit(
             .await
             .inspect_err(|what| progress.show_step(what))
     };
-    cluster.wait_until_ready(REST_TIMEOUT, quiescent).await?;
+    cluster.wait_until_ready(QUIESCENCE_TIMEOUT, quiescent).await?;
     let end = SystemClock.now();
     let left_prepared = left_prepared(&databases, progress).await?;
     progress.show_step("audit");
@@ -332,20 +332,20 @@ impl Callers {
     }
 }
 
-/// The number of transactions that each database still has prepared. Waits up to `REST_TIMEOUT` for the participants to resolve orphaned
-/// ones.
+/// The number of transactions that each database still has prepared. Waits up to `QUIESCENCE_TIMEOUT` for the participants to resolve
+/// orphaned ones.
 async fn left_prepared(
     databases: &Databases,
     progress: &Progress,
 ) -> Result<BTreeMap<BankName, u64>, DatabaseError> {
-    let deadline = Instant::now() + REST_TIMEOUT;
+    let deadline = Instant::now() + QUIESCENCE_TIMEOUT;
     let mut left = BTreeMap::new();
     for (&bank, database) in databases {
         let mut prepared = database.prepared().await?;
         while prepared > 0 && Instant::now() < deadline {
             let transactions = counted(prepared, "transaction", "transactions");
             progress.show_step(format!("{bank} has {transactions} prepared"));
-            sleep(POLL_EVERY).await;
+            sleep(POLL_INTERVAL).await;
             prepared = database.prepared().await?;
         }
         left.insert(bank, prepared);

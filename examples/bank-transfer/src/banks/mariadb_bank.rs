@@ -23,12 +23,12 @@ use crate::{AccountId, Cents, Operation, Refusal};
 
 /// How long a bank waits for its server, which may be restarting.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(60);
-const RETRY_EVERY: Duration = Duration::from_millis(100);
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Deadlock timeout: an audit votes No after waiting this long, because a transfer prepared here may be waiting for the audit at the other
 /// bank.
 const AUDIT_TIMEOUT: Duration = Duration::from_secs(1);
-const AUDIT_RETRY_EVERY: Duration = Duration::from_millis(5);
+const AUDIT_RETRY_INTERVAL: Duration = Duration::from_millis(5);
 
 const AUDIT_LOCK_BUSY: &str = "busy: an audit holds the lock";
 const TRANSFERS_BUSY: &str = "busy: transfers are in flight";
@@ -51,7 +51,7 @@ impl MariaDbBank {
             match MariaDb::connect(url, participant).await {
                 Err(ConnectError::Connection(error)) if Instant::now() < deadline => {
                     tracing::warn!(%error, "cannot connect to MariaDB; retrying");
-                    sleep(RETRY_EVERY).await;
+                    sleep(RETRY_INTERVAL).await;
                 }
                 connected => break connected?,
             }
@@ -104,7 +104,7 @@ impl MariaDbBank {
                     while self.reservations.abort(transaction, None).await.is_err()
                         && Instant::now() < deadline
                     {
-                        sleep(RETRY_EVERY).await;
+                        sleep(RETRY_INTERVAL).await;
                     }
                 }
                 Ok(Preparation::No { reason })
@@ -133,7 +133,7 @@ impl ResourceManager for MariaDbBank {
         operation: Bytes,
     ) -> Result<Preparation, ResourceError> {
         let mut deadline = Instant::now() + TRANSFER_TIMEOUT;
-        let mut pause = RETRY_EVERY;
+        let mut pause = RETRY_INTERVAL;
         match BankRequest::decode(&operation) {
             Ok(BankRequest::Move(_)) => self.wait_for_audits(transaction, deadline).await,
             Ok(BankRequest::Audit { cut }) => {
@@ -145,7 +145,7 @@ impl ResourceManager for MariaDbBank {
                     return Err(ResourceError::unavailable(error));
                 }
                 wait_for_cut(cut).await;
-                (deadline, pause) = (Instant::now() + AUDIT_TIMEOUT, AUDIT_RETRY_EVERY);
+                (deadline, pause) = (Instant::now() + AUDIT_TIMEOUT, AUDIT_RETRY_INTERVAL);
             }
             // `reserve` reports malformed operations.
             Ok(BankRequest::Check { .. }) | Err(_) => {}

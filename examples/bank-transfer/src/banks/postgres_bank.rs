@@ -23,7 +23,7 @@ pub(crate) const IN_FLIGHT: usize = 2100;
 
 /// How long a bank waits for its server, which may be restarting.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(60);
-const RETRY_EVERY: Duration = Duration::from_millis(100);
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A bank whose accounts are in PostgreSQL.
 pub(crate) struct PostgresBank {
@@ -42,7 +42,7 @@ impl PostgresBank {
             match Postgres::connect(url, participant).await {
                 Err(ConnectError::Connection(error)) if Instant::now() < deadline => {
                     tracing::warn!(%error, "cannot connect to PostgreSQL; retrying");
-                    sleep(RETRY_EVERY).await;
+                    sleep(RETRY_INTERVAL).await;
                 }
                 connected => break connected?,
             }
@@ -87,9 +87,9 @@ impl PostgresBank {
             }
             // The server may still have the transaction of the lost connection.
             while self.postgres.abort(transaction, None).await.is_err() && Instant::now() < deadline {
-                sleep(RETRY_EVERY).await;
+                sleep(RETRY_INTERVAL).await;
             }
-            sleep(RETRY_EVERY).await;
+            sleep(RETRY_INTERVAL).await;
         }
     }
 

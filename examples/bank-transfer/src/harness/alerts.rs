@@ -14,7 +14,7 @@ use crate::workload::progress::Progress;
 
 /// Grace period for alerts that the start of the processes causes.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(120);
-const POLL_EVERY: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Watches the alerts of a run on a private Prometheus server.
 pub(crate) struct AlertMonitor {
@@ -41,15 +41,15 @@ impl AlertMonitor {
             if progress.now().over || Instant::now() >= deadline {
                 return Err(format!("the cluster has not settled in time: {missing}"));
             }
-            sleep(POLL_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
-        progress.say(&format!("no alert is active at {VERSION_AND_COMMIT}"));
+        progress.print_event(&format!("no alert is active at {VERSION_AND_COMMIT}"));
         while !progress.now().over {
             let firing = alerts_in(&self.prometheus, &["firing"])?;
             if !firing.is_empty() {
                 return Err(format!("alerts fire in a healthy cluster: {firing:?}"));
             }
-            sleep(POLL_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
         Ok(())
     }

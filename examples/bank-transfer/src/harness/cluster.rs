@@ -242,7 +242,7 @@ impl Cluster {
             _ports: ports,
         };
         for role in cluster.addresses.roles() {
-            cluster.start_again(role)?;
+            cluster.start_process(role)?;
         }
         Ok(cluster)
     }
@@ -292,11 +292,11 @@ impl Cluster {
     pub async fn restart(&mut self, role: Role, tls: Tls) -> Result<(), ProcessError> {
         self.processes.stop(role, STOP_TIMEOUT).await?;
         self.tls.insert(role, tls);
-        self.start_again(role)
+        self.start_process(role)
     }
 
     /// Starts a process that is not running, with the data that it has.
-    pub fn start_again(&mut self, role: Role) -> Result<(), ProcessError> {
+    pub fn start_process(&mut self, role: Role) -> Result<(), ProcessError> {
         let starts = self.starts.entry(role).or_default();
         let executable = self.programs.at_start(role, *starts);
         *starts += 1;

@@ -13,7 +13,7 @@ use unanimo_core::Timestamp;
 use unanimo_proto::transport::{Clock as _, SystemClock};
 
 use super::cluster::{Cluster, Role};
-use super::observer::{Observer, POLL_EVERY};
+use super::observer::{Observer, POLL_INTERVAL};
 use super::schedule::{Extent, Fault, Schedule, Victim};
 use crate::BankName;
 use crate::database::{Database, DatabaseError};
@@ -22,7 +22,7 @@ use crate::workload::progress::Progress;
 /// Timeout of an election, which usually takes less than a second.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(60);
 /// How often the processes are checked for exits.
-const CHECK_EVERY: Duration = Duration::from_millis(200);
+const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// Delay before a postponed kill is retried.
 const KILL_RETRY_DELAY: Duration = Duration::from_millis(50);
 
@@ -157,7 +157,7 @@ impl<'a> Faults<'a> {
             let wake = [next_restart, next_kill]
                 .into_iter()
                 .flatten()
-                .fold(Instant::now() + CHECK_EVERY, Instant::min);
+                .fold(Instant::now() + CHECK_INTERVAL, Instant::min);
             // Both futures are cancel-safe: the loop checks everything again.
             tokio::select! {
                 changed = reached.changed(), if !now.over => {
@@ -239,7 +239,7 @@ impl<'a> Faults<'a> {
 
     fn record_kill(&mut self, killed: KilledProcess, what: &str, downtime: Duration) {
         let finished = self.progress.now().finished;
-        self.progress.say(&format!(
+        self.progress.print_event(&format!(
             "after {finished} transfers: kill -9 of {killed}, {what}, for {downtime:?}"
         ));
         self.down.push((Instant::now() + downtime, killed));
@@ -251,12 +251,12 @@ impl<'a> Faults<'a> {
         let now = Instant::now();
         let due: Vec<(Instant, KilledProcess)> = self.down.extract_if(.., |(due, _)| *due <= now).collect();
         for (_, killed) in due {
-            self.progress.say(&format!("restarting {killed}"));
+            self.progress.print_event(&format!("restarting {killed}"));
             match killed {
-                KilledProcess::Process(role) => self.cluster.start_again(role)?,
+                KilledProcess::Process(role) => self.cluster.start_process(role)?,
                 KilledProcess::Database(database) => {
                     self.database_restarts
-                        .spawn(async move { database.start_again().await });
+                        .spawn(async move { database.restart().await });
                 }
             }
         }
@@ -273,7 +273,7 @@ impl<'a> Faults<'a> {
             if let Some(leader) = self.observer.leader().await {
                 return Ok(leader.node);
             }
-            tokio::time::sleep(POLL_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         Err(FaultError::NoLeader)
     }

@@ -18,7 +18,7 @@ use crate::wire::{GetStatisticsReply, GetStatisticsRequest, bank_client::BankCli
 
 /// Timeout of one status call. A killed process does not answer.
 const TIMEOUT: Duration = Duration::from_millis(300);
-pub(crate) const POLL_EVERY: Duration = Duration::from_millis(20);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Polls the status of the processes. Cheap to clone; clones share their connections.
 #[derive(Clone)]
@@ -89,7 +89,7 @@ impl Observer {
             if self.leader().await.is_some() {
                 return Some(since.elapsed());
             }
-            tokio::time::sleep(POLL_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         None
     }

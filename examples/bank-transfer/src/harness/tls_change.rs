@@ -71,7 +71,7 @@ pub(crate) struct ChangeUnderLoad<'a> {
 
 impl ChangeUnderLoad<'_> {
     /// Carries out the change, and then ends the load.
-    pub(crate) async fn carry_out(mut self, change: TlsChange) -> Result<InjectedFaults, TlsChangeError> {
+    pub(crate) async fn execute(mut self, change: TlsChange) -> Result<InjectedFaults, TlsChangeError> {
         self.settle().await?;
         match change {
             TlsChange::FromPlainText => self.leave_plain_text().await?,
@@ -90,7 +90,7 @@ impl ChangeUnderLoad<'_> {
         for bank in banks {
             self.restart(bank, Tls::Required).await?;
         }
-        self.say("restarting the application with TLS");
+        self.print_event("restarting the application with TLS");
         let credentials = Credentials::open(self.certificates.of(APPLICATION))?;
         let cluster = self.application.client().await.cluster().clone();
         let coordinators = self.cluster.addresses().coordinators();
@@ -104,7 +104,7 @@ impl ChangeUnderLoad<'_> {
     }
 
     async fn restart(&mut self, role: Role, tls: Tls) -> Result<(), TlsChangeError> {
-        self.say(&format!("restarting {role} with TLS {tls}"));
+        self.print_event(&format!("restarting {role} with TLS {tls}"));
         self.injected.save_violation_count(&self.observer, role).await;
         self.cluster.restart(role, tls).await?;
         self.settle().await
@@ -113,7 +113,7 @@ impl ChangeUnderLoad<'_> {
     async fn replace_authority(&mut self) -> Result<(), TlsChangeError> {
         let new = certificates::make(self.certificates.of("new"))?;
         let folders: Vec<_> = folders(&self.certificates).zip(folders(&new)).collect();
-        self.say("every process trusts the new authority, too");
+        self.print_event("every process trusts the new authority, too");
         for (used, _) in &folders {
             append(&new.authority(), &used.join(AUTHORITIES))?;
         }
@@ -124,12 +124,12 @@ impl ChangeUnderLoad<'_> {
             &self.certificates.of_operator(),
             &former,
         )?;
-        self.say("every process has a certificate of the new authority");
+        self.print_event("every process has a certificate of the new authority");
         for (used, new) in &folders {
             copy(&[KEY, CERTIFICATE], new, used)?;
         }
         self.until_reloaded(2).await?;
-        self.say("no process trusts the former authority");
+        self.print_event("no process trusts the former authority");
         for (used, new) in &folders {
             copy(&[AUTHORITIES], new, used)?;
         }
@@ -221,9 +221,10 @@ impl ChangeUnderLoad<'_> {
         Ok(self.cluster.wait_until_ready(TIMEOUT, refused).await?)
     }
 
-    fn say(&self, what: &str) {
+    fn print_event(&self, what: &str) {
         let finished = self.progress.now().finished;
-        self.progress.say(&format!("after {finished} transfers: {what}"));
+        self.progress
+            .print_event(&format!("after {finished} transfers: {what}"));
     }
 }
 

@@ -20,8 +20,8 @@ pub(super) struct Drill<'a> {
 }
 
 impl Drill<'_> {
-    pub(super) fn say(&self, step: &str) {
-        self.traffic.say(step);
+    pub(super) fn print_event(&self, step: &str) {
+        self.traffic.print_event(step);
     }
 
     /// The address of a member. `unanimo` finds the leader through any member.
@@ -82,7 +82,7 @@ impl Drill<'_> {
     }
 
     /// Waits until all transactions have ended everywhere.
-    pub(super) async fn until_at_rest(&mut self) -> Result<(), Problem> {
+    pub(super) async fn until_quiescent(&mut self) -> Result<(), Problem> {
         let observer = self.deployment.observer()?;
         let quiescent = async || observer.check_quiescent().await;
         Ok(self.deployment.until(quiescent).await?)

@@ -8,7 +8,7 @@ use crate::run::Problem;
 impl Drill<'_> {
     /// Checks that `unanimo status` reports every node and both banks as healthy.
     pub(super) async fn check_status(&mut self) -> Result<(), Problem> {
-        self.say("an operator checks the cluster's status");
+        self.print_event("an operator checks the cluster's status");
         let nodes = self.deployment.addresses();
         let status: Vec<&str> = ["status"]
             .into_iter()
@@ -25,7 +25,7 @@ impl Drill<'_> {
 
     /// Queries transactions, and the audit trail of operators' commands.
     pub(super) async fn check_queries(&mut self) -> Result<(), Problem> {
-        self.say("an operator inspects a transaction");
+        self.print_event("an operator inspects a transaction");
         let any = self.any_node();
         let operator = &self.operator;
         let explained = async || {

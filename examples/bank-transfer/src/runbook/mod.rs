@@ -58,16 +58,16 @@ pub async fn follow_runbook(options: RunbookOptions, progress: &Progress) -> Res
     let failed = |problem, logs| RunError { problem, logs };
     let mut deployment =
         Deployment::new(&options.folder).map_err(|problem| failed(problem.into(), String::new()))?;
-    let result = carry_out(&mut deployment, &options, progress).await;
+    let result = execute(&mut deployment, &options, progress).await;
     progress.clear();
     let report = result.map_err(|problem| failed(problem, deployment.log_tails()))?;
     if !report.holds() {
-        progress.say(&deployment.log_tails());
+        progress.print_event(&deployment.log_tails());
     }
     Ok(report)
 }
 
-async fn carry_out(
+async fn execute(
     deployment: &mut Deployment,
     options: &RunbookOptions,
     progress: &Progress,
@@ -94,7 +94,7 @@ async fn form<'a>(
     (earlier, this): (&Release, &Release),
     progress: &Progress,
 ) -> Result<Drill<'a>, Problem> {
-    progress.say("three nodes form a cluster");
+    progress.print_event("three nodes form a cluster");
     let certificates = deployment.certificates();
     let [north, south] = BankName::ALL.map(BankName::participant);
     let made: [&[&str]; 4] = [
@@ -140,7 +140,7 @@ async fn form<'a>(
 /// Ends the load, and audits it together with the transfers that ended before the first cluster was lost.
 async fn finish_and_audit(mut drill: Drill<'_>, before: Load) -> Result<Report, Problem> {
     let under_loss = drill.traffic.stop().await;
-    drill.until_at_rest().await?;
+    drill.until_quiescent().await?;
     let end = SystemClock.now();
     let observer = drill.deployment.observer()?;
     let client = drill.deployment.client()?;

@@ -10,7 +10,7 @@ impl Drill<'_> {
     pub(super) async fn add_node(&mut self, address: String, release: &Release) -> Result<u64, Problem> {
         let any = self.any_node();
         let node = self.deployment.new_node(address.clone());
-        self.say(&format!("node {node} joins"));
+        self.print_event(&format!("node {node} joins"));
         self.certify(node).await?;
         self.deployment.configure(node, true)?;
         self.deployment.start_node(node, release)?;
@@ -29,7 +29,7 @@ impl Drill<'_> {
 
     /// Removes a member permanently.
     async fn remove_node(&mut self, node: u64) -> Result<(), Problem> {
-        self.say(&format!("node {node} is removed"));
+        self.print_event(&format!("node {node} is removed"));
         let mut others = self.deployment.nodes().into_iter().filter(|other| *other != node);
         let any = others.next().map_or("", |other| self.deployment.address(other));
         let (any, id) = (any.to_owned(), node.to_string());
@@ -58,7 +58,7 @@ impl Drill<'_> {
     pub(super) async fn replace_lost_node(&mut self, release: &Release) -> Result<(), Problem> {
         let (_, followers) = self.leader_and_followers().await?;
         let lost = followers[0];
-        self.say(&format!("node {lost} loses its disk"));
+        self.print_event(&format!("node {lost} loses its disk"));
         self.deployment.lose(&[lost])?;
         self.deployment.start_node(lost, release)?;
         let log = self.deployment.until_ended(lost).await?;

@@ -23,7 +23,7 @@ const SEED: u64 = 2;
 impl Drill<'_> {
     /// Takes a backup under load, and checks the file.
     pub(super) async fn back_up(&mut self) -> Result<(), Problem> {
-        self.say("the cluster is backed up");
+        self.print_event("the cluster is backed up");
         let folder = self.deployment.folder().join("backups");
         let created = fs::create_dir(&folder);
         let folder = folder.display().to_string();
@@ -44,13 +44,13 @@ impl Drill<'_> {
     /// cluster must have every decision. Returns the stopped load's transfers.
     pub(super) async fn restore(&mut self, release: &Release, progress: &Progress) -> Result<Load, Problem> {
         let load = self.traffic.stop().await;
-        self.until_at_rest().await?;
+        self.until_quiescent().await?;
         let any = self.any_node();
         let file = self.deployment.folder().join("last.backup");
         let file = file.display().to_string();
         self.run_remote(&["backup", &file, "--node", &any], 0, &["complete"])
             .await?;
-        self.say("all nodes lose their disks");
+        self.print_event("all nodes lose their disks");
         let lost_at = self.lose(&self.deployment.nodes())?;
         self.run_remote(&["status", &any], 1, &["no node answers"])
             .await?;
@@ -76,7 +76,7 @@ impl Drill<'_> {
         let [lost, last] = followers[..] else {
             unreachable!("the cluster has three nodes")
         };
-        self.say(&format!(
+        self.print_event(&format!(
             "nodes {leader} (the leader) and {lost} lose their disks"
         ));
         let address = self.deployment.address(last).to_owned();

@@ -32,7 +32,7 @@ pub(super) struct Traffic {
 
 impl Traffic {
     pub(super) fn start(client: Client, progress: &Progress, seed: u64) -> Self {
-        progress.begin_again();
+        progress.begin_next_load();
         let (application, progress) = (Application::new(client), progress.clone());
         let (submitting, counting) = (application.clone(), progress.clone());
         let mut load = JoinSet::new();
@@ -97,8 +97,9 @@ impl Traffic {
         Err(Problem::Runbook(format!("the load has ended: {cause}")))
     }
 
-    pub(super) fn say(&self, what: &str) {
+    pub(super) fn print_event(&self, what: &str) {
         let finished = self.progress.now().finished;
-        self.progress.say(&format!("after {finished} transfers: {what}"));
+        self.progress
+            .print_event(&format!("after {finished} transfers: {what}"));
     }
 }

@@ -32,7 +32,7 @@ impl Drill<'_> {
     /// A rolling restart with the programs of a version. The banks get the addresses of the current nodes.
     async fn run_version(&mut self, release: &Release) -> Result<(), Problem> {
         let version = release.version().await.map_err(Problem::Runbook)?;
-        self.say(&format!("all processes change to {version}"));
+        self.print_event(&format!("all processes change to {version}"));
         for bank in BankName::ALL {
             self.stop_bank(bank).await?;
             self.deployment.start_bank(bank, release)?;

@@ -62,7 +62,7 @@ impl Progress {
     }
 
     /// Prepares for another load, after one that has ended.
-    pub(crate) fn begin_again(&self) {
+    pub(crate) fn begin_next_load(&self) {
         self.reached
             .send_modify(|reached| (reached.over, reached.stop_requested) = (false, false));
     }
@@ -87,7 +87,7 @@ impl Progress {
     }
 
     /// Prints an event on a line of its own on standard error.
-    pub fn say(&self, what: &str) {
+    pub fn print_event(&self, what: &str) {
         // A closed standard error is ignored.
         let _ = self.bar.suspend(|| writeln!(io::stderr(), "{what}"));
     }

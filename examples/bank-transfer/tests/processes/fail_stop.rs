@@ -70,7 +70,7 @@ async fn a_bank_exits_and_recovers(call: &str) {
     );
 
     cluster.kill(FAILING).unwrap();
-    cluster.start_again(FAILING).unwrap();
+    cluster.start_process(FAILING).unwrap();
     let after = eventually("a commit", async || {
         let after = transfers(&client, 1).await;
         after[0].1.is_commit().then_some(after)

@@ -24,7 +24,7 @@ const TOTAL_CENTS: u64 = 4_000_000;
 const FIRST: (&str, &str) = ("01a29b82-7604-7c5d-bc5b-d8e3707fb902", "invoice 4711");
 
 /// The bank's total balance and number of ledger entries, once no branch is in flight or in doubt.
-async fn totals_at_rest(address: &str) -> (u64, u64) {
+async fn quiescent_totals(address: &str) -> (u64, u64) {
     let deadline = Instant::now() + TIMEOUT;
     loop {
         assert!(Instant::now() < deadline, "{address}: branches stay in doubt");
@@ -95,7 +95,7 @@ async fn assert_opens_without_loss(format: u32) {
     let totals = async || {
         let (mut cents, mut entries) = (0, 0);
         for bank in &banks {
-            let (more_cents, more_entries) = totals_at_rest(bank).await;
+            let (more_cents, more_entries) = quiescent_totals(bank).await;
             (cents, entries) = (cents + more_cents, entries + more_entries);
         }
         (cents, entries)
