@@ -16,7 +16,7 @@ use crate::wire::{ChargeRequest, TakeRoomRequest, TakeSeatRequest};
 
 /// Time limit of a journey's interactive transaction: many times its usual duration, even on a busy machine. If the traveller disappears,
 /// the services release the claims after this time.
-pub const TIME: Duration = Duration::from_secs(30);
+pub const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(30);
 /// Timeout of one call to a service.
 const CALL_TIMEOUT: Duration = Duration::from_secs(15);
 /// Timeout of a commit.
@@ -67,7 +67,7 @@ impl BookingClient {
 
     /// Books a seat and a room, and pays for both.
     pub async fn book(&self, order: &Order) -> Outcome {
-        let transaction = match self.client.begin(TIME).await {
+        let transaction = match self.client.begin(TRANSACTION_TIMEOUT).await {
             Ok(transaction) => transaction,
             Err(error) => return Outcome::Failed(None, error.to_string()),
         };

@@ -87,7 +87,7 @@ impl RunClient {
     }
 
     /// Waits until no service has holds.
-    pub async fn until_at_rest(&self, cluster: &mut Cluster) -> Result<(), RunError> {
+    pub async fn until_quiescent(&self, cluster: &mut Cluster) -> Result<(), RunError> {
         let quiescent = |status: &GetStatusReply| status.registered && status.holding + status.in_flight == 0;
         self.until("a service still has holds", cluster, quiescent).await
     }
@@ -179,7 +179,7 @@ pub async fn run(cluster: &mut Cluster, journeys: usize, concurrency: usize) -> 
     let started = Instant::now();
     let outcomes = travel.book(orders(journeys), concurrency).await;
     let took = started.elapsed();
-    travel.until_at_rest(cluster).await?;
+    travel.until_quiescent(cluster).await?;
     let ledgers = travel.ledgers().await?;
     Ok(Report {
         violations: audit(&outcomes, &ledgers),

@@ -60,7 +60,7 @@ async fn crash_at_point(
         // No journey has begun: a coordinator's retries for earlier journeys triggered the crash.
         assert!(cluster.was_killed(service_kind), "{what}: {error}");
         cluster.restart(service_kind, None).unwrap();
-        travel.until_at_rest(cluster).await.unwrap();
+        travel.until_quiescent(cluster).await.unwrap();
         return false;
     }
     let orders = travellers(service_kind, point, attempt);
@@ -70,7 +70,7 @@ async fn crash_at_point(
         travel.book(orders, concurrency),
         restart_after_crash(cluster, service_kind, &what)
     );
-    travel.until_at_rest(cluster).await.unwrap();
+    travel.until_quiescent(cluster).await.unwrap();
     let is = |kind: fn(&Outcome) -> bool| results.iter().map(kind).collect::<Vec<_>>();
     let booked = is(|outcome| matches!(outcome, Outcome::Booked(_)));
     let failed = is(|outcome| matches!(outcome, Outcome::Failed(..)));
@@ -138,7 +138,7 @@ async fn without_faults_journeys_are_booked_or_refused() {
         order.card = format!("card-{}", number % 5);
     }
     let outcomes = travel.book(orders, 8).await;
-    travel.until_at_rest(&mut cluster).await.unwrap();
+    travel.until_quiescent(&mut cluster).await.unwrap();
     assert_eq!(audit(&outcomes, &travel.ledgers().await.unwrap()), []);
     let booked = outcomes
         .iter()
