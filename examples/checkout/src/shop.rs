@@ -178,7 +178,7 @@ async fn place(
         let (id, decision) = client.submit_with_key(&key, branches.clone(), left).await?;
         match decision {
             Decision::Abort(reason) if reason.may_succeed_later() && Instant::now() < deadline => {
-                sleep(pause_after(id, begun, &mut backoff)).await;
+                sleep(backoff_after(id, begun, &mut backoff)).await;
                 attempt += 1;
             }
             decision => return Ok((id, decision)),
@@ -189,7 +189,7 @@ async fn place(
 /// The backoff after an attempt that aborted for a transient reason. It is zero if the attempt's id is below `begun`: ids rise with time,
 /// so an earlier request made that attempt and has already backed off. If a retried request backed off again for each old attempt, it might
 /// never reach a new one.
-pub fn pause_after(attempt: TransactionId, begun: TransactionId, backoff: &mut Backoff) -> Duration {
+pub fn backoff_after(attempt: TransactionId, begun: TransactionId, backoff: &mut Backoff) -> Duration {
     match attempt < begun {
         true => Duration::ZERO,
         false => backoff.next_delay(),

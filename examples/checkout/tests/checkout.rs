@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use checkout::demo::{Answer, Answers, Books, Effects, audit};
 use checkout::page::{self, Progress};
-use checkout::shop::pause_after;
+use checkout::shop::backoff_after;
 use serde_json::{Value, json};
 use unanimo_client::TransactionId;
 use unanimo_core::participant::Backoff;
@@ -104,8 +104,8 @@ fn a_retried_request_skips_the_backoff_of_earlier_attempts() {
     };
     let pause = Duration::from_millis(10);
     let mut backoff = Backoff::new(pause, pause);
-    assert_eq!(pause_after(id(1), id(2), &mut backoff), Duration::ZERO);
-    assert_eq!(pause_after(id(3), id(2), &mut backoff), pause);
+    assert_eq!(backoff_after(id(1), id(2), &mut backoff), Duration::ZERO);
+    assert_eq!(backoff_after(id(3), id(2), &mut backoff), pause);
 }
 
 #[test]
