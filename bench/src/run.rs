@@ -10,7 +10,7 @@ use crate::experiments::interleaving::measure_members;
 use crate::experiments::leader_kill::{self, LeaderKills};
 use crate::experiments::{single_transaction, tls_cost};
 use crate::summary::find;
-use crate::system::cpu_steal::ProcessorTime;
+use crate::system::cpu_steal::CpuTime;
 use crate::{
     ClusterSettings, Figures, MembersTurn, Pace, PaymentMode, Point, PointResult, SingleTransactionTurn,
     Size, Summary, Turns,
@@ -149,7 +149,7 @@ pub async fn run(
     plan: &Plan,
     progress: impl Fn(&str),
 ) -> Result<Results, RunError> {
-    let begun = ProcessorTime::now();
+    let begun = CpuTime::now();
     let (mut alone, mut members, mut measured) = (Vec::new(), Vec::new(), Vec::new());
     for points in plan.points.chunks(plan.points.len().div_ceil(plan.groups.get())) {
         progress("1 in flight, with the hardware floor");
@@ -184,7 +184,7 @@ pub async fn run(
         progress("the leader is killed");
         kills = Some(leader_kill::measure(settings, plan.kills).await?);
     }
-    let processors = ProcessorTime::now().zip(begun);
+    let processors = CpuTime::now().zip(begun);
     let stolen_share = processors.map(|(now, begun)| now.stolen_since(begun));
     Ok(Results {
         summary: Summary::of(&measured, &alone, &members, tls, kills.as_ref(), stolen_share),

@@ -14,7 +14,7 @@ use crate::figures::Slice;
 use crate::ratio::{Ratio, write_ratios};
 use crate::report::table::{point_lines, write_points};
 use crate::run::Plan;
-use crate::system::cpu_steal::ProcessorTime;
+use crate::system::cpu_steal::CpuTime;
 use crate::{ClusterSettings, Figures, Pace, PaymentMode, Point, PointResult};
 
 /// The results: the figures of each mode, and the ratios.
@@ -76,7 +76,7 @@ pub async fn measure(
     plan: &Plan,
     progress: impl Fn(&str),
 ) -> Result<SqlComparison, SqlComparisonError> {
-    let begun = ProcessorTime::now();
+    let begun = CpuTime::now();
     progress("forced writes of promises");
     let counted = count_promise_writes(settings).await;
     let forced_writes_per_promise = counted.map_err(SqlComparisonError::PromiseWrites)?;
@@ -96,7 +96,7 @@ pub async fn measure(
         ratio_plain_64: sixty_four.ratio_to(PaymentMode::Baseline, per_second),
         ratio_latency_1: one.ratio_to(PaymentMode::Baseline, Slice::median_us),
     };
-    let processors = ProcessorTime::now().zip(begun);
+    let processors = CpuTime::now().zip(begun);
     Ok(SqlComparison {
         measured: [one, sixteen, sixty_four].map(MeasuredPoint::into_result).into(),
         summary: SqlSummary {

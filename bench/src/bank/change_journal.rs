@@ -15,7 +15,7 @@ use super::{BankError, Change};
 
 /// Changes between checkpoints: enough that most accounts change more than once, and few enough that recovery reads little. The memtable
 /// holds up to about 1.5 times as many.
-const PER_CHECKPOINT: u64 = 65_536;
+const CHANGES_PER_CHECKPOINT: u64 = 65_536;
 
 /// A change takes 28 bytes in a batched record and 64 in a record of its own, so a segment holds at least one checkpoint's changes.
 const SEGMENT_BYTES: u64 = 8 * 1024 * 1024;
@@ -24,7 +24,7 @@ const ID_BYTES: usize = 16;
 const ENTRY_BYTES: usize = ID_BYTES + CHANGE_BYTES;
 
 /// Maximum changes in one record.
-const PER_RECORD: usize = 1024;
+const MAX_CHANGES_PER_RECORD: usize = 1024;
 
 /// Makes changes durable with a small sequential write; the table receives them in batches. Clones share their state.
 ///
@@ -58,7 +58,7 @@ impl ChangeJournal {
     ) -> Result<(Self, Writer), OpenError> {
         let mut options = Options::new("bank changes");
         options.segment_bytes = SEGMENT_BYTES;
-        options.max_record_bytes = (PER_RECORD * ENTRY_BYTES) as u32;
+        options.max_record_bytes = (MAX_CHANGES_PER_RECORD * ENTRY_BYTES) as u32;
         options.reads_back = false;
         let (journal, writer) = Journal::open(disk, options, &mut |_, record| {
             for (id, change) in decode(record)? {
@@ -85,8 +85,9 @@ impl ChangeJournal {
         changes: &[(TransactionId, Change)],
         durable: impl FnOnce(Result<(), JournalFailure>) + Send + 'static,
     ) -> Result<(), BankError> {
-        let (records, last) = changes.split_at(changes.len().saturating_sub(1) / PER_RECORD * PER_RECORD);
-        for record in records.chunks(PER_RECORD) {
+        let (records, last) = changes
+            .split_at(changes.len().saturating_sub(1) / MAX_CHANGES_PER_RECORD * MAX_CHANGES_PER_RECORD);
+        for record in records.chunks(MAX_CHANGES_PER_RECORD) {
             self.journal.append_lazily(encode(record))?;
         }
         let written = Arc::clone(&self.written);
@@ -95,7 +96,7 @@ impl ChangeJournal {
         let sequence = self.journal.append(encode(last), durable)?;
         let count = changes.len() as u64;
         let before = self.recorded.fetch_add(count, Ordering::Relaxed);
-        if before / PER_CHECKPOINT < (before + count) / PER_CHECKPOINT {
+        if before / CHANGES_PER_CHECKPOINT < (before + count) / CHANGES_PER_CHECKPOINT {
             self.release_after_checkpoint(sequence);
         }
         Ok(())
@@ -276,7 +277,7 @@ mod tests {
     fn the_journal_retains_changes_until_the_table_has_them_on_disk() {
         let (disk, table) = (SimulatedDisk::new(), MemoryTable::new());
         let (books, changes, mut writer, mut checkpoints) = open(&disk, &table);
-        for number in 1..=u128::from(PER_CHECKPOINT) {
+        for number in 1..=u128::from(CHANGES_PER_CHECKPOINT) {
             debit_one(&books, &changes, number);
             if number % 1024 == 0 {
                 writer.step();
@@ -284,6 +285,6 @@ mod tests {
         }
         assert_eq!(changes.journal.first(), Sequence::FIRST);
         assert_eq!(checkpoints.step(), CheckpointStep::Written { callers: 1 });
-        assert_eq!(changes.journal.first().get(), PER_CHECKPOINT + 1);
+        assert_eq!(changes.journal.first().get(), CHANGES_PER_CHECKPOINT + 1);
     }
 }

@@ -22,7 +22,7 @@ use crate::wire::probe_client::ProbeClient;
 
 /// Timeout of one status call. A killed process does not answer.
 const TIMEOUT: Duration = Duration::from_millis(500);
-const POLL_EVERY: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Timeout of any awaited condition. Forming a cluster takes two seconds.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -114,7 +114,7 @@ impl Observer {
             if status.is_some_and(|status| status.applied_index >= index) {
                 return Ok(());
             }
-            sleep(POLL_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
         let what = "the restarted coordinator catches up";
         Err(ObserverError::TimedOut { what })
@@ -130,7 +130,7 @@ impl Observer {
             if let Some(leader) = self.leader().await.filter(&reached) {
                 return Ok(leader);
             }
-            sleep(POLL_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
         Err(ObserverError::TimedOut { what })
     }

@@ -4,14 +4,14 @@ use std::fs;
 
 /// CPU time since boot, in clock ticks.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) struct ProcessorTime {
+pub(crate) struct CpuTime {
     /// Time in which the CPUs ran processes, the kernel or interrupt handlers.
     used: u64,
     /// Steal time: a process was ready, and the host ran another machine.
     stolen: u64,
 }
 
-impl ProcessorTime {
+impl CpuTime {
     /// The counters since boot. None if the system does not report them.
     pub(crate) fn now() -> Option<Self> {
         Self::parse(&fs::read_to_string("/proc/stat").ok()?)
@@ -44,12 +44,11 @@ mod tests {
 
     #[test]
     fn steal_is_a_share_of_the_demanded_time() {
-        let before =
-            ProcessorTime::parse("cpu  100 10 50 9000 7 0 40 5 0 0\ncpu0 1 1 1 1 1 1 1 1 0 0\n").unwrap();
-        let after = ProcessorTime::parse("cpu  130 10 70 9900 99 0 60 35 0 0\n").unwrap();
+        let before = CpuTime::parse("cpu  100 10 50 9000 7 0 40 5 0 0\ncpu0 1 1 1 1 1 1 1 1 0 0\n").unwrap();
+        let after = CpuTime::parse("cpu  130 10 70 9900 99 0 60 35 0 0\n").unwrap();
         assert_eq!(after.stolen_since(before), 0.3);
         assert_eq!(after.stolen_since(after), 0.0);
-        assert_eq!(ProcessorTime::parse("cpu  1 2 3\n"), None);
-        assert_eq!(ProcessorTime::parse("intr 1 2 3\n"), None);
+        assert_eq!(CpuTime::parse("cpu  1 2 3\n"), None);
+        assert_eq!(CpuTime::parse("intr 1 2 3\n"), None);
     }
 }
