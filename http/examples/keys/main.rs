@@ -13,10 +13,10 @@ use unanimo_http::{Dialect, IdempotencyOptions};
 
 #[path = "../../tests/idempotency/client.rs"]
 mod client;
+#[path = "../../tests/idempotency/guarantees.rs"]
+mod guarantees;
 #[path = "../../tests/idempotency/kills.rs"]
 mod kills;
-#[path = "../../tests/idempotency/promises.rs"]
-mod promises;
 #[path = "../../../messages/examples/rates/quartiles.rs"]
 mod quartiles;
 mod rates;
@@ -31,8 +31,8 @@ mod shop;
 #[path = "../../../messages/tests/messages/inbox/world.rs"]
 mod world;
 
+use guarantees::{drop_at_each_await, send_concurrently};
 use kills::{kill_while_serving, serve_as_child};
-use promises::{drop_at_each_await, send_concurrently};
 use shop::{Shop, long_timeouts};
 use world::World;
 

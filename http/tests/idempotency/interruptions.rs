@@ -7,8 +7,8 @@ use tokio::io::AsyncWriteExt as _;
 use tokio::net::{TcpListener, TcpStream};
 use unanimo_http::{Dialect, IdempotencyOptions};
 
+use crate::guarantees::drop_at_each_await;
 use crate::kills::{kill_while_serving, serve_as_child};
-use crate::promises::drop_at_each_await;
 use crate::shop::{Shop, long_timeouts, order, send};
 
 #[tokio::test(flavor = "multi_thread")]

@@ -7,6 +7,7 @@ mod absent_standby;
 mod bounds;
 mod client;
 mod failures;
+mod guarantees;
 mod interruptions;
 mod kills;
 #[allow(dead_code, reason = "brokers' tests cut connections without an outage")]
@@ -15,7 +16,6 @@ mod network;
 mod outages;
 mod own_driver;
 mod pools;
-mod promises;
 mod repetitions;
 #[path = "../../../messages/tests/messages/servers.rs"]
 mod servers;

@@ -8,7 +8,7 @@ use tokio::time::timeout;
 use unanimo_http::{Dialect, IdempotencyOptions};
 use unanimo_messages::{Connection as _, Sql as _};
 
-use crate::promises::send_concurrently;
+use crate::guarantees::send_concurrently;
 use crate::servers::TIMEOUT;
 use crate::shop::{Shop, long_timeouts, order, send};
 use crate::world::World;
