@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 use unanimo_messages::{Message, PublishError, Publisher, SubscribeError, Subscriber};
 
-use crate::support::{TIMEOUT, is_late, message, next_delivery};
+use crate::support::{TIMEOUT, is_timeout, message, next_delivery};
 
 /// Publishes a message.
 pub(crate) async fn publish(publisher: &impl Publisher, message: &Message) {
@@ -18,7 +18,7 @@ pub(crate) async fn outcome(publisher: &impl Publisher, message: &Message) -> Re
     let publishing = async {
         loop {
             match publisher.publish(message).await {
-                Err(PublishError::Unavailable { reason }) if is_late(&reason) => {}
+                Err(PublishError::Unavailable { reason }) if is_timeout(&reason) => {}
                 outcome => return outcome,
             }
         }

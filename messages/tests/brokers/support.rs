@@ -35,7 +35,7 @@ pub(crate) fn message(topic: &str, key: &str, n: usize) -> Message {
 }
 
 /// Whether a connection attempt or a request has timed out, for example during a stall of the machine. The next one may succeed.
-pub(crate) fn is_late(reason: &str) -> bool {
+pub(crate) fn is_timeout(reason: &str) -> bool {
     let texts = ["answer within", "(timed out)", "operation timed out"];
     texts.into_iter().any(|text| reason.contains(text))
 }
@@ -46,7 +46,7 @@ pub(crate) async fn next_delivery<S: Subscriber>(
 ) -> Result<Delivery<S::Receipt>, SubscribeError> {
     loop {
         match subscriber.receive().await {
-            Err(SubscribeError::Unavailable { reason }) if is_late(&reason) => {}
+            Err(SubscribeError::Unavailable { reason }) if is_timeout(&reason) => {}
             received => return received,
         }
     }

@@ -11,8 +11,8 @@ use tokio::time::{sleep, timeout};
 use unanimo_messages::Subscriber as _;
 use unanimo_messages_kafka::{KafkaOptions, KafkaPublisher, KafkaSubscriber, Start};
 
+use crate::guarantees;
 use crate::outcomes::publish;
-use crate::promises;
 use crate::server::{client, create_topic, network, options, subscribe, until_committed};
 use crate::support::{TIMEOUT, message, next_delivery, number, receive};
 
@@ -20,7 +20,7 @@ use crate::support::{TIMEOUT, message, next_delivery, number, receive};
 async fn a_message_arrives_as_it_was_sent() {
     let (name, network) = ("whole", network().await);
     create_topic(name, 3).await;
-    let sent = promises::whole_message(name);
+    let sent = guarantees::whole_message(name);
     let mut options_without_timeout = options(&network);
     options_without_timeout.confirm_timeout = Duration::MAX;
     let publisher = KafkaPublisher::new(options_without_timeout);
@@ -43,7 +43,7 @@ async fn a_message_arrives_as_it_was_sent() {
     }
 
     let mut subscriber = subscribe(options(&network), name);
-    promises::a_message_arrives_as_it_was_sent(&sent, &mut subscriber).await;
+    guarantees::a_message_arrives_as_it_was_sent(&sent, &mut subscriber).await;
 }
 
 #[tokio::test]
@@ -81,7 +81,7 @@ async fn a_dropped_receipt_causes_redelivery() {
     create_topic(name, 1).await;
     let publisher = KafkaPublisher::new(options(&network));
     let subscriber = subscribe(options(&network), name);
-    promises::a_dropped_receipt_causes_redelivery(name, &publisher, subscriber).await;
+    guarantees::a_dropped_receipt_causes_redelivery(name, &publisher, subscriber).await;
 }
 
 #[tokio::test]
@@ -243,7 +243,7 @@ async fn nothing_confirmed_is_lost_or_out_of_order_when_connections_are_cut() {
     create_topic(name, 4).await;
     let publisher = KafkaPublisher::new(options(&network));
     let subscriber = subscribe(options(&network), name);
-    promises::nothing_confirmed_is_lost_or_out_of_order_when_the_server_is_killed(
+    guarantees::nothing_confirmed_is_lost_or_out_of_order_when_the_server_is_killed(
         name,
         publisher,
         subscriber,

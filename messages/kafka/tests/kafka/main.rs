@@ -18,8 +18,8 @@ mod passwords;
 // Only some of these tests apply, because the others expect that a single process reads a topic, and Kafka distributes partitions among
 // processes.
 #[allow(dead_code)]
-#[path = "../../../tests/brokers/promises.rs"]
-mod promises;
+#[path = "../../../tests/brokers/guarantees.rs"]
+mod guarantees;
 mod resuming;
 mod secrets;
 mod server;

@@ -7,8 +7,8 @@ use tokio::time::sleep;
 use unanimo_messages::Subscriber as _;
 use unanimo_messages_nats::{NatsPublisher, NatsSubscriber};
 
+use crate::guarantees;
 use crate::outcomes::publish;
-use crate::promises;
 use crate::server::{SERVER, create_stream, options, redelivering};
 use crate::support::{message, receive};
 
@@ -16,7 +16,7 @@ use crate::support::{message, receive};
 async fn a_message_arrives_as_it_was_sent() {
     let (topic, options) = ("whole", options(&SERVER.url()));
     let mut stream = create_stream(&SERVER.url(), topic, Config::default()).await;
-    let sent = promises::whole_message(topic);
+    let sent = guarantees::whole_message(topic);
     let publisher = NatsPublisher::new(options.clone());
     publish(&publisher, &sent).await;
     // A duplicate is confirmed, but stored once.
@@ -36,7 +36,7 @@ async fn a_message_arrives_as_it_was_sent() {
     }
 
     let mut subscriber = NatsSubscriber::new(options, topic, "billing");
-    promises::a_message_arrives_as_it_was_sent(&sent, &mut subscriber).await;
+    guarantees::a_message_arrives_as_it_was_sent(&sent, &mut subscriber).await;
 }
 
 #[tokio::test]
@@ -45,7 +45,7 @@ async fn unacknowledged_messages_are_redelivered_before_later_ones() {
     create_stream(&SERVER.url(), topic, Config::default()).await;
     let publisher = NatsPublisher::new(options.clone());
     let subscribe = || NatsSubscriber::new(options.clone(), topic, "billing");
-    promises::unacknowledged_messages_are_redelivered_before_later_ones(topic, &publisher, subscribe).await;
+    guarantees::unacknowledged_messages_are_redelivered_before_later_ones(topic, &publisher, subscribe).await;
 }
 
 #[tokio::test]
@@ -54,7 +54,7 @@ async fn one_process_reads_at_a_time() {
     create_stream(&SERVER.url(), topic, Config::default()).await;
     let publisher = NatsPublisher::new(options.clone());
     let subscribe = || NatsSubscriber::new(options.clone(), topic, "billing");
-    promises::one_process_reads_at_a_time(topic, &publisher, subscribe, 0).await;
+    guarantees::one_process_reads_at_a_time(topic, &publisher, subscribe, 0).await;
 }
 
 /// A stall of the machine may delay one extension past its deadline, but not all ten.
@@ -66,7 +66,7 @@ async fn the_deadline_of_a_slow_handler_is_extended() {
     let mut subscriber = NatsSubscriber::new(options.clone(), topic, "billing");
     for n in 0..10 {
         publish(&publisher, &message(topic, "a", n)).await;
-        let delivery = promises::receive_nth(n, &mut subscriber).await;
+        let delivery = guarantees::receive_nth(n, &mut subscriber).await;
         sleep(options.redeliver_after * 2).await;
         let was_redelivered = stream.consumer_info("billing").await.unwrap().num_redelivered > 0;
         let acknowledged = subscriber.acknowledge(vec![delivery.receipt]).await;
@@ -83,7 +83,7 @@ async fn a_dropped_receipt_causes_redelivery() {
     create_stream(&SERVER.url(), topic, Config::default()).await;
     let subscriber = NatsSubscriber::new(options.clone(), topic, "billing");
     let publisher = NatsPublisher::new(options);
-    promises::a_dropped_receipt_causes_redelivery(topic, &publisher, subscriber).await;
+    guarantees::a_dropped_receipt_causes_redelivery(topic, &publisher, subscriber).await;
 }
 
 #[tokio::test]

@@ -11,10 +11,10 @@ use tokio::time::{sleep, timeout};
 use unanimo_messages::Subscriber as _;
 use unanimo_messages_nats::{NatsPublisher, NatsSubscriber};
 
+use crate::guarantees;
 use crate::log;
 use crate::network::TcpProxy;
 use crate::outcomes::publish;
-use crate::promises;
 use crate::server::{SERVER, connect, create_stream, options, redelivering};
 use crate::support::{TIMEOUT, message, receive};
 
@@ -52,7 +52,7 @@ async fn a_late_acknowledgement_of_the_former_reader_does_not_reorder() {
     // messages 0 and 2, so the counts would match although message 1 is missing.
     network.switch(true);
     let _ = former.acknowledge(vec![receipts.remove(0)]).await;
-    promises::settle_in_order(0..3, &mut next).await;
+    guarantees::settle_in_order(0..3, &mut next).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -63,8 +63,15 @@ async fn nothing_confirmed_is_lost_or_out_of_order_when_connections_are_cut() {
     let options = redelivering(&format!("nats://{}", network.address));
     let publisher = NatsPublisher::new(options.clone());
     let subscriber = NatsSubscriber::new(options, topic, "billing");
-    let (of_each_key, cut) = (100, move || network.cut());
-    promises::nothing_confirmed_is_lost_or_out_of_order(of_each_key, topic, publisher, subscriber, cut).await;
+    let (messages_per_key, cut) = (100, move || network.cut());
+    guarantees::nothing_confirmed_is_lost_or_out_of_order(
+        messages_per_key,
+        topic,
+        publisher,
+        subscriber,
+        cut,
+    )
+    .await;
 }
 
 /// Since NATS 2.11.6 the server does not answer a second request, so the process would take itself for the reader.
@@ -75,7 +82,7 @@ async fn a_second_process_stands_by_without_a_pull_request() {
     let stream = create_stream(&url, topic, Config::default()).await;
     let mut first = NatsSubscriber::new(options(&url), topic, "billing");
     publish(&NatsPublisher::new(options(&url)), &message(topic, "a", 0)).await;
-    promises::settle(0, &mut first).await;
+    guarantees::settle(0, &mut first).await;
     let client = connect(&url).await;
     let subject = "$JS.API.CONSUMER.MSG.NEXT.standby.billing";
     // A single long request replaces the first reader, whose renewals would count as requests of the second process.

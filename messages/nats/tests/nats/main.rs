@@ -5,6 +5,8 @@
 mod bad_headers;
 mod delivery;
 mod failures;
+#[path = "../../../tests/brokers/guarantees.rs"]
+mod guarantees;
 mod handover;
 #[path = "../../../tests/brokers/log.rs"]
 mod log;
@@ -14,8 +16,6 @@ mod network;
 mod outcomes;
 #[path = "../../../tests/brokers/passwords.rs"]
 mod passwords;
-#[path = "../../../tests/brokers/promises.rs"]
-mod promises;
 mod restarts;
 mod secrets;
 mod server;

@@ -5,8 +5,8 @@ use local_processes::NatsServer;
 use unanimo_messages::Subscriber as _;
 use unanimo_messages_nats::{NatsPublisher, NatsSubscriber};
 
+use crate::guarantees;
 use crate::outcomes::publish;
-use crate::promises;
 use crate::server::{create_stream, options, receive_after_failures, redelivering};
 use crate::support::{fresh_folder, message, number, receive};
 
@@ -21,7 +21,7 @@ async fn nothing_confirmed_is_lost_or_out_of_order_when_the_server_is_killed() {
         server.kill().unwrap();
         server.restart().unwrap();
     };
-    promises::nothing_confirmed_is_lost_or_out_of_order_when_the_server_is_killed(
+    guarantees::nothing_confirmed_is_lost_or_out_of_order_when_the_server_is_killed(
         topic, publisher, subscriber, restart,
     )
     .await;

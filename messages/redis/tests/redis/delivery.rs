@@ -8,8 +8,8 @@ use tokio::time::{sleep, timeout};
 use unanimo_messages::{Message, Subscriber as _};
 use unanimo_messages_redis::{RedisPublisher, RedisSubscriber};
 
+use crate::guarantees;
 use crate::outcomes::publish;
-use crate::promises;
 use crate::server::{SERVER, acknowledge, options, redelivering, run};
 use crate::support::{TIMEOUT, fresh_folder, message, receive};
 
@@ -17,13 +17,13 @@ use crate::support::{TIMEOUT, fresh_folder, message, receive};
 async fn a_message_arrives_as_it_was_sent() {
     let (topic, mut options) = ("whole", options(&SERVER.url()));
     options.confirm_timeout = Duration::MAX;
-    let sent = promises::whole_message(topic);
+    let sent = guarantees::whole_message(topic);
     let mut subscriber = RedisSubscriber::new(options.clone(), topic, "billing");
     let publisher = RedisPublisher::new(options);
     // Redis stores a duplicate, which the inbox detects by its id.
     for _ in 0..2 {
         publish(&publisher, &sent).await;
-        promises::a_message_arrives_as_it_was_sent(&sent, &mut subscriber).await;
+        guarantees::a_message_arrives_as_it_was_sent(&sent, &mut subscriber).await;
     }
     let stored = format!("{:?}", run(&SERVER.url(), "XRANGE whole - +").await.unwrap());
     for field in [
@@ -44,7 +44,7 @@ async fn unacknowledged_messages_are_redelivered_before_later_ones() {
     let (topic, options) = ("again", redelivering(&SERVER.url()));
     let publisher = RedisPublisher::new(options.clone());
     let subscribe = || RedisSubscriber::new(options.clone(), topic, "billing");
-    promises::unacknowledged_messages_are_redelivered_before_later_ones(topic, &publisher, subscribe).await;
+    guarantees::unacknowledged_messages_are_redelivered_before_later_ones(topic, &publisher, subscribe).await;
     let pending = run(&SERVER.url(), "XPENDING again billing").await.unwrap();
     assert!(matches!(pending, Value::Array(parts) if parts[0] == Value::Int(0)));
 }
@@ -65,7 +65,7 @@ async fn a_takeover_waits_for_the_last_deadline() {
         run(&url, &overdue).await.unwrap();
     }
     let mut subscriber = RedisSubscriber::new(redelivering(&url), topic, "billing");
-    promises::settle_in_order(0..10, &mut subscriber).await;
+    guarantees::settle_in_order(0..10, &mut subscriber).await;
 }
 
 #[tokio::test]
@@ -74,7 +74,7 @@ async fn one_process_reads_at_a_time() {
     let publisher = RedisPublisher::new(options.clone());
     let subscribe = || RedisSubscriber::new(options.clone(), topic, "billing");
     // One message stays unacknowledged, because Redis lets another process read as soon as this one has acknowledged everything.
-    promises::one_process_reads_at_a_time(topic, &publisher, subscribe, 1).await;
+    guarantees::one_process_reads_at_a_time(topic, &publisher, subscribe, 1).await;
 }
 
 /// A stall of the machine may delay one extension past its deadline, but not all ten.
@@ -85,7 +85,7 @@ async fn the_deadline_of_a_slow_handler_is_extended() {
     let mut subscriber = RedisSubscriber::new(options.clone(), topic, "billing");
     for n in 0..10 {
         publish(&publisher, &message(topic, "a", n)).await;
-        let delivery = promises::receive_nth(n, &mut subscriber).await;
+        let delivery = guarantees::receive_nth(n, &mut subscriber).await;
         sleep(options.redeliver_after * 2).await;
         let idle = format!(
             "XPENDING slow billing IDLE {} - + 1",
@@ -105,7 +105,7 @@ async fn a_dropped_receipt_causes_redelivery() {
     let (topic, options) = ("dropped", redelivering(&SERVER.url()));
     let subscriber = RedisSubscriber::new(options.clone(), topic, "billing");
     let publisher = RedisPublisher::new(options);
-    promises::a_dropped_receipt_causes_redelivery(topic, &publisher, subscriber).await;
+    guarantees::a_dropped_receipt_causes_redelivery(topic, &publisher, subscriber).await;
 }
 
 #[tokio::test]
@@ -117,7 +117,7 @@ async fn the_largest_options_deliver_beside_a_pending_message() {
     let mut pending = Vec::new();
     for n in 0..2 {
         publish(&publisher, &message(topic, "a", n)).await;
-        pending.push(promises::receive_nth(n, &mut subscriber).await);
+        pending.push(guarantees::receive_nth(n, &mut subscriber).await);
     }
 }
 

@@ -4,14 +4,14 @@
 
 mod delivery;
 mod failures;
+#[path = "../../../tests/brokers/guarantees.rs"]
+mod guarantees;
 #[path = "../../../tests/brokers/log.rs"]
 mod log;
 #[path = "../../../tests/brokers/outcomes.rs"]
 mod outcomes;
 #[path = "../../../tests/brokers/passwords.rs"]
 mod passwords;
-#[path = "../../../tests/brokers/promises.rs"]
-mod promises;
 mod restarts;
 mod secrets;
 mod server;

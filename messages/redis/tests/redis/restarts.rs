@@ -3,7 +3,7 @@
 use local_processes::RedisServer;
 use unanimo_messages_redis::{RedisPublisher, RedisSubscriber};
 
-use crate::promises;
+use crate::guarantees;
 use crate::server::redelivering;
 use crate::support::fresh_folder;
 
@@ -17,7 +17,7 @@ async fn nothing_confirmed_is_lost_or_out_of_order_when_the_server_is_killed() {
         server.kill().unwrap();
         server.restart().unwrap();
     };
-    promises::nothing_confirmed_is_lost_or_out_of_order_when_the_server_is_killed(
+    guarantees::nothing_confirmed_is_lost_or_out_of_order_when_the_server_is_killed(
         topic, publisher, subscriber, restart,
     )
     .await;

@@ -8,7 +8,7 @@ use redis::{AsyncConnectionConfig, RedisError, Value};
 use unanimo_messages::Subscriber as _;
 use unanimo_messages_redis::{RedisOptions, RedisReceipt, RedisSubscriber, Start};
 
-use crate::support::{TIMEOUT, fresh_folder, is_late};
+use crate::support::{TIMEOUT, fresh_folder, is_timeout};
 
 /// The server of most tests. It ends with this process.
 pub(crate) static SERVER: LazyLock<RedisServer> =
@@ -54,7 +54,7 @@ pub(crate) async fn acknowledge(subscriber: &mut RedisSubscriber, receipt: Redis
         while subscriber
             .acknowledge(Vec::new())
             .await
-            .is_err_and(|error| is_late(&error.to_string()))
+            .is_err_and(|error| is_timeout(&error.to_string()))
         {}
     };
     tokio::time::timeout(TIMEOUT, connecting).await.unwrap();

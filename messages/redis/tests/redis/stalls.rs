@@ -6,7 +6,7 @@ use local_processes::RedisServer;
 use unanimo_messages::{Delivery, SubscribeError, Subscriber};
 use unanimo_messages_redis::{RedisPublisher, RedisReceipt, RedisSubscriber};
 
-use crate::promises::unacknowledged_messages_are_redelivered_before_later_ones;
+use crate::guarantees::unacknowledged_messages_are_redelivered_before_later_ones;
 use crate::server::{redelivering, run};
 use crate::support::fresh_folder;
 

@@ -11,8 +11,8 @@ use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
 use unanimo_messages_sqs::{SqsOptions, SqsPublisher, SqsSubscriber};
 
+use crate::guarantees::a_message_arrives_as_it_was_sent;
 use crate::outcomes::{assert_failure, publish, refusal};
-use crate::promises::a_message_arrives_as_it_was_sent;
 use crate::server::{SERVER, client, create_queue};
 use crate::support::message;
 use crate::tls::acceptor;

@@ -5,8 +5,8 @@ use tokio::time::sleep;
 use unanimo_messages::{Publisher as _, Subscriber as _};
 use unanimo_messages_sqs::{SqsOptions, SqsPublisher, SqsSubscriber};
 
+use crate::guarantees;
 use crate::network::TcpProxy;
-use crate::promises;
 use crate::server::{SERVER, attribute, client, create_queue, options, redelivering_after};
 use crate::support::{message, number, receive};
 
@@ -14,7 +14,7 @@ use crate::support::{message, number, receive};
 async fn a_message_arrives_as_it_was_sent() {
     let (topic, address) = ("whole", SERVER.address());
     let url = create_queue(topic, &[]).await;
-    let sent = promises::whole_message(topic);
+    let sent = guarantees::whole_message(topic);
     let publisher = SqsPublisher::new(options(&address));
     publisher.publish(&sent).await.unwrap();
     // A duplicate is confirmed, but not stored.
@@ -37,7 +37,7 @@ async fn a_message_arrives_as_it_was_sent() {
     }
 
     let mut subscriber = SqsSubscriber::new(options(&address), topic);
-    promises::a_message_arrives_as_it_was_sent(&sent, &mut subscriber).await;
+    guarantees::a_message_arrives_as_it_was_sent(&sent, &mut subscriber).await;
 }
 
 #[tokio::test]
@@ -46,7 +46,7 @@ async fn unacknowledged_messages_are_redelivered_before_later_ones() {
     create_queue(topic, &[]).await;
     let publisher = SqsPublisher::new(options.clone());
     let subscribe = || SqsSubscriber::new(options.clone(), topic);
-    promises::unacknowledged_messages_are_redelivered_before_later_ones(topic, &publisher, subscribe).await;
+    guarantees::unacknowledged_messages_are_redelivered_before_later_ones(topic, &publisher, subscribe).await;
 }
 
 #[tokio::test]
@@ -109,7 +109,7 @@ async fn a_dropped_receipt_causes_redelivery() {
     create_queue(topic, &[]).await;
     let subscriber = SqsSubscriber::new(options.clone(), topic);
     let publisher = SqsPublisher::new(options);
-    promises::a_dropped_receipt_causes_redelivery(topic, &publisher, subscriber).await;
+    guarantees::a_dropped_receipt_causes_redelivery(topic, &publisher, subscriber).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -121,9 +121,9 @@ async fn nothing_confirmed_is_lost_or_out_of_order_when_connections_are_cut() {
     let publisher = SqsPublisher::new(options.clone());
     let subscriber = SqsSubscriber::new(options, topic);
     // A low number, because the server takes some milliseconds for each call.
-    let of_each_key = 25;
-    promises::nothing_confirmed_is_lost_or_out_of_order(
-        of_each_key,
+    let messages_per_key = 25;
+    guarantees::nothing_confirmed_is_lost_or_out_of_order(
+        messages_per_key,
         topic,
         publisher,
         subscriber,

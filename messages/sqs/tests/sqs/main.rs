@@ -16,8 +16,8 @@ mod passwords;
 // Only some of these tests apply, because the others expect a single reading process, and the processes of a service share a queue of
 // SQS.
 #[allow(dead_code)]
-#[path = "../../../tests/brokers/promises.rs"]
-mod promises;
+#[path = "../../../tests/brokers/guarantees.rs"]
+mod guarantees;
 mod server;
 #[path = "../../../tests/brokers/support.rs"]
 mod support;

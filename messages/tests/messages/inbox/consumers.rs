@@ -97,10 +97,10 @@ async fn each_effect_happens_once_and_in_order() {
 
 async fn check_effects_under_faults(world: World) {
     const KEYS: u64 = 20;
-    const OF_EACH: u64 = 15;
+    const MESSAGES_PER_KEY: u64 = 15;
     world.expect_keys(0..KEYS).await;
     let broker = Broker::with_faults(20);
-    broker.send((1..=KEYS * OF_EACH).map(|number| message(number, number % KEYS)));
+    broker.send((1..=KEYS * MESSAGES_PER_KEY).map(|number| message(number, number % KEYS)));
     let mut processes = vec![start(&world, &broker), start(&world, &broker)];
     // Each of the two processes is killed once, at any point of its work.
     for index in [0, 1] {
@@ -119,9 +119,13 @@ async fn check_effects_under_faults(world: World) {
             "select cast(sum(handled) as signed), cast(sum(disorder) as signed), min(handled) from effects"
         }
     };
-    let expected = [KEYS * OF_EACH, 0, OF_EACH].map(|number| i64::try_from(number).unwrap());
+    let expected =
+        [KEYS * MESSAGES_PER_KEY, 0, MESSAGES_PER_KEY].map(|number| i64::try_from(number).unwrap());
     assert_eq!(world.integers(effects).await, expected);
-    assert!(broker.deliveries() > KEYS * OF_EACH, "no message was redelivered");
+    assert!(
+        broker.deliveries() > KEYS * MESSAGES_PER_KEY,
+        "no message was redelivered"
+    );
     for process in processes {
         assert!(!process.is_finished());
         process.abort();

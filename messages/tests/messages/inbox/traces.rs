@@ -35,10 +35,10 @@ const NODES: u16 = 3;
 const ORDERS: u128 = 30;
 
 /// Timeout for a trace to reach the collector; longer than an export may take.
-const COMPLETE_WITHIN: Duration = Duration::from_secs(20);
+const TRACE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The child spans of a transaction's span.
-const BELOW: [&str; 5] = [
+const CHILD_SPANS: [&str; 5] = [
     " > shop:Participant/Prepare(orders)",
     " > shop:Participant/Prepare(orders) > shop:Participant/Prepare(orders)",
     " > shop:Participant/Prepare(orders) > shop:Participant/Prepare(orders) > shop:message",
@@ -83,7 +83,7 @@ fn caller(trace: u128) -> Context {
 
 /// Whether the transaction's span at this path and all spans below it were exported.
 fn are_complete(paths: &BTreeSet<String>, transaction: &str) -> bool {
-    let below = BELOW.map(|below| format!("{transaction}{below}"));
+    let below = CHILD_SPANS.map(|below| format!("{transaction}{below}"));
     paths.contains(transaction) && below.iter().all(|path| paths.contains(path))
 }
 
@@ -164,7 +164,7 @@ async fn a_trace_goes_through_all_nodes_participants_and_messages() {
                 sleep(Duration::from_millis(5)).await;
             }
         };
-        if let Ok(is_by_follower) = timeout(COMPLETE_WITHIN, completion).await {
+        if let Ok(is_by_follower) = timeout(TRACE_TIMEOUT, completion).await {
             traced.insert(*node);
             is_forwarded |= is_by_follower;
         }

@@ -16,7 +16,7 @@ use crate::outcomes::publish;
 use crate::support::{TIMEOUT, message, next_delivery, number, receive};
 
 const KEYS: usize = 16;
-const OF_EACH_KEY: usize = 150;
+const MESSAGES_PER_KEY: usize = 150;
 const KILLS: usize = 3;
 
 /// How long one process reads while another waits. Less than the 30 s after which NATS may let the other one read.
@@ -151,7 +151,7 @@ pub(crate) async fn one_process_reads_at_a_time<S: Subscriber<Receipt: Debug>>(
             publish(publisher, &message(topic, "a", n)).await;
             n
         };
-        let error = match read_beside_standby(&mut publish_next, &subscribe, unacknowledged).await {
+        let error = match read_with_standby(&mut publish_next, &subscribe, unacknowledged).await {
             Ok(mut second) => {
                 receive_nth(publish_next().await, &mut second).await;
                 return;
@@ -165,7 +165,7 @@ pub(crate) async fn one_process_reads_at_a_time<S: Subscriber<Receipt: Debug>>(
 }
 
 /// Reads with one process while a second one stands by. Ends the first process, and returns the second.
-async fn read_beside_standby<S: Subscriber<Receipt: Debug>>(
+async fn read_with_standby<S: Subscriber<Receipt: Debug>>(
     publish_next: &mut impl AsyncFnMut() -> usize,
     subscribe: impl Fn() -> S,
     unacknowledged: usize,
@@ -228,12 +228,12 @@ pub(crate) async fn nothing_confirmed_is_lost_or_out_of_order_when_the_server_is
     subscriber: impl Subscriber,
     restart: impl FnMut() + Send + 'static,
 ) {
-    nothing_confirmed_is_lost_or_out_of_order(OF_EACH_KEY, topic, publisher, subscriber, restart).await;
+    nothing_confirmed_is_lost_or_out_of_order(MESSAGES_PER_KEY, topic, publisher, subscriber, restart).await;
 }
 
-/// As [`nothing_confirmed_is_lost_or_out_of_order_when_the_server_is_killed`], with `of_each_key` messages for each key.
+/// As [`nothing_confirmed_is_lost_or_out_of_order_when_the_server_is_killed`], with `messages_per_key` messages for each key.
 pub(crate) async fn nothing_confirmed_is_lost_or_out_of_order(
-    of_each_key: usize,
+    messages_per_key: usize,
     topic: &'static str,
     publisher: impl Publisher,
     mut subscriber: impl Subscriber,
@@ -244,7 +244,7 @@ pub(crate) async fn nothing_confirmed_is_lost_or_out_of_order(
     for key in 0..KEYS {
         let (publisher, confirmed) = (Arc::clone(&publisher), Arc::clone(&confirmed));
         publishing.spawn(async move {
-            for n in 0..of_each_key {
+            for n in 0..messages_per_key {
                 let message = message(topic, &key.to_string(), n);
                 while let Err(error) = publisher.publish(&message).await {
                     assert!(matches!(error, PublishError::Unavailable { .. }), "{error}");
@@ -258,7 +258,7 @@ pub(crate) async fn nothing_confirmed_is_lost_or_out_of_order(
         let confirmed = Arc::clone(&confirmed);
         move || {
             for kill in 1..=KILLS {
-                while confirmed.load(Ordering::Relaxed) < KEYS * of_each_key * kill / (KILLS + 1) {
+                while confirmed.load(Ordering::Relaxed) < KEYS * messages_per_key * kill / (KILLS + 1) {
                     std::thread::sleep(Duration::from_millis(1));
                 }
                 restart();
@@ -269,7 +269,7 @@ pub(crate) async fn nothing_confirmed_is_lost_or_out_of_order(
     });
 
     let (mut next, mut repeated) = (HashMap::<String, usize>::new(), 0);
-    while next.values().sum::<usize>() < KEYS * of_each_key {
+    while next.values().sum::<usize>() < KEYS * messages_per_key {
         let delivery = match timeout(TIMEOUT, subscriber.receive()).await.unwrap() {
             Ok(delivery) => delivery,
             Err(SubscribeError::Unavailable { .. }) => continue,
