@@ -12,7 +12,7 @@ use unanimo_participant::{Bytes, ResourceManager, StopReason};
 
 use crate::cluster::Shop;
 use crate::holds::{HOUR, id};
-use crate::journal::{seat, start_registered, why_stopped};
+use crate::journal::{seat, start_registered, stop_reason};
 use crate::processes::{Process, submit, wait_for_lock};
 use crate::reservations::take_lamp;
 use crate::reserving_processes::start_process;
@@ -205,15 +205,15 @@ async fn a_stale_promoted_standby_is_refused() {
     let undecided = submit(&shop, &[("with_folder", &seat(9)), ("not_behind", &slow)]);
     wait_for_promise(&alone).await;
     let (_servers, world) = servers.fail_over().await;
-    let reason = why_stopped(&sharing).await;
+    let reason = stop_reason(&sharing).await;
     assert!(matches!(reason, StopReason::Outdated { .. }), "{reason}");
     let next = Process::start_unregistered(&url, shop.without_folder("sharing", 4)).await;
-    let reason = why_stopped(&next).await;
+    let reason = stop_reason(&next).await;
     assert!(matches!(reason, StopReason::Outdated { .. }), "{reason}");
 
     // A participant with a data folder compares the data itself, before the next operation changes anything.
     let refused = submit(&shop, &[("with_folder", &seat(10))]);
-    let reason = why_stopped(&alone).await;
+    let reason = stop_reason(&alone).await;
     assert!(
         matches!(reason, StopReason::ResourceManagerFailed { .. }),
         "{reason}"
@@ -246,7 +246,7 @@ async fn a_process_with_a_folder_refuses_an_old_dump() {
         world.client.batch_execute(statement).await.unwrap();
     }
     let refused = submit(&shop, &[("folder_dump", &seat(4))]);
-    let reason = why_stopped(&process).await;
+    let reason = stop_reason(&process).await;
     assert!(reason.to_string().contains("a backup was restored"), "{reason}");
     refused.abort();
     world.wait_until("select count(*) = 3 from seats").await;

@@ -30,7 +30,7 @@ async fn take_seats(shop: &Shop, name: &str, seats: std::ops::Range<u32>) {
 }
 
 /// The reason why a process stops.
-pub(crate) async fn why_stopped(process: &Process) -> StopReason {
+pub(crate) async fn stop_reason(process: &Process) -> StopReason {
     tokio::time::timeout(TIMEOUT, process.participant.stopped())
         .await
         .unwrap()
@@ -68,11 +68,11 @@ async fn a_stale_database_backup_is_refused() {
     std::fs::remove_dir_all(&data).unwrap();
     std::fs::rename(&copy, &data).unwrap();
     server.restart().unwrap();
-    let reason = why_stopped(&process).await;
+    let reason = stop_reason(&process).await;
     assert!(matches!(reason, StopReason::Outdated { .. }), "{reason}");
     process.kill();
     let next = Process::start_unregistered(&world.url, shop.without_folder("copied", 2)).await;
-    let reason = why_stopped(&next).await;
+    let reason = stop_reason(&next).await;
     assert!(matches!(reason, StopReason::Outdated { .. }), "{reason}");
     next.kill();
 }
@@ -97,7 +97,7 @@ async fn an_old_dump_is_refused_without_a_restart_of_the_server() {
     let restore = "drop table unanimo_participants; alter table dump rename to unanimo_participants";
     world.client.batch_execute(restore).await.unwrap();
     let next = Process::start_unregistered(&world.url, shop.without_folder("dumped", 2)).await;
-    let reason = why_stopped(&next).await;
+    let reason = stop_reason(&next).await;
     assert!(matches!(reason, StopReason::Outdated { .. }), "{reason}");
     // A refused start must not advance the position, or repeated starts would catch up with the cluster's witness.
     let position = "select max(position) from unanimo_participants";
@@ -126,7 +126,7 @@ async fn a_name_belongs_to_one_database() {
         .await;
     // The other database has no promises.
     let second = Process::start_unregistered(&other.url, shop.without_folder("twice", 2)).await;
-    let reason = why_stopped(&second).await;
+    let reason = stop_reason(&second).await;
     assert!(matches!(reason, StopReason::Outdated { .. }), "{reason}");
     take_seats(&shop, "twice", 3..5).await;
     one.wait_until("select count(*) = 4 from seats").await;
@@ -621,7 +621,7 @@ async fn a_process_survives_a_table_rewrite_unless_the_stored_promise_kind_chang
     for statement in [other, rewrite] {
         world.client.batch_execute(statement).await.unwrap();
     }
-    let reason = why_stopped(&process).await;
+    let reason = stop_reason(&process).await;
     assert!(reason.to_string().contains("new participant name"), "{reason}");
     process.kill();
 }
