@@ -105,7 +105,7 @@ fn assert_refused<T: std::fmt::Debug>(answer: Result<T, Status>, code: Code, nam
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn roles_hold_at_every_node_and_plain_text_ends_with_a_rolling_restart() {
+async fn every_node_enforces_roles_and_a_rolling_restart_disables_plain_text() {
     let authority = Authority::new("authority");
     let mut cluster = TestCluster::start_with_tls(&authority).await;
     let (mut banks, mut registrars) = (Vec::new(), Vec::new());

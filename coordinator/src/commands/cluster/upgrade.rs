@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn the_next_step_is_what_keeps_the_cluster_at_its_level() {
+    fn the_next_step_names_what_blocks_the_upgrade() {
         let cases = [
             (3, [(Some(4), "abc"), (Some(3), "abc")], "update node 2\n"),
             (3, [(Some(4), "abc"), (None, "")], "start node 2, or"),

@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_first_reading_does_not_wait_for_a_silent_node_after_a_majority() {
+    async fn the_first_clock_reading_does_not_wait_for_a_straggler_after_a_majority() {
         let soon = async || {
             sleep(STRAGGLER_TIMEOUT / 2).await;
             Some(at(3))

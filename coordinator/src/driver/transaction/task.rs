@@ -1,4 +1,4 @@
-//! The task of one transaction: carries out the effects of its state machine, in order.
+//! The task of one transaction: executes the effects of its state machine, in order.
 
 use std::collections::VecDeque;
 use std::ops::{ControlFlow, RangeInclusive};
@@ -53,7 +53,7 @@ enum TaskEvent {
 pub(super) struct TransactionTask {
     shared: Arc<DriverState>,
     transaction: Transaction,
-    /// The effects of `transaction` that are yet to be carried out.
+    /// The effects of `transaction` that are yet to be executed.
     effects: VecDeque<TransactionEffect>,
     term: u64,
     deadline: Instant,
