@@ -161,7 +161,7 @@ impl Branch {
         effects
     }
 
-    /// Applies one input. The driver carries out the effects in order.
+    /// Applies one input. The driver executes the effects in order.
     pub fn step(self, input: BranchInput, now: Timestamp) -> (Self, BranchEffects) {
         let transaction = self.transaction;
         let (phase, effects) = match input {

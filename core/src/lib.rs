@@ -1,7 +1,7 @@
 //! The two-phase commit protocol of Unanimo as pure state machines, for coordinators and participants.
 //!
 //! Nothing here does IO. Inputs and the time are arguments, effects are return values, and the driver (the coordinator or
-//! participant crate) carries out the effects **in order**: what must be durable is durable before the next effect starts. The
+//! participant crate) executes the effects **in order**: what must be durable is durable before the next effect starts. The
 //! state machines are deterministic, so tests can replay every run and explore every interleaving.
 //!
 //! * [`Transaction`] is one transaction at the coordinator: it collects votes, proposes a decision, and delivers it until every

@@ -94,7 +94,7 @@ pub enum TransactionInput {
     },
 }
 
-/// An effect for the driver, to be carried out in order.
+/// An effect for the driver, to be executed in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TransactionEffect {
     /// Request the vote of a member, with retries until it votes or the voting phase ends.
@@ -283,7 +283,7 @@ impl Transaction {
         }
     }
 
-    /// Applies one input. The driver carries out the effects in order.
+    /// Applies one input. The driver executes the effects in order.
     pub fn step(&mut self, input: TransactionInput, now: Timestamp) -> Vec<TransactionEffect> {
         match input {
             TransactionInput::Voted {

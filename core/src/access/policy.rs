@@ -252,7 +252,7 @@ mod tests {
     ];
 
     #[test]
-    fn every_call_is_open_to_its_callers_only() {
+    fn each_call_is_authorized_only_for_its_roles() {
         let calls: Vec<Call> = CALLERS.iter().map(|(call, _)| *call).collect();
         assert_eq!(calls, Call::ALL);
         // The participant is `a`, and the client may use only `a`.

@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_number_has_one_spelling() {
+    fn serial_numbers_are_normalized() {
         for (text, spelling) in [
             ("0", "00"),
             ("0a", "0A"),

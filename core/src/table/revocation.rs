@@ -55,7 +55,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leaked_certificate_leaves_room_for_its_own_revocation() {
+    fn one_certificate_cannot_fill_the_revocation_list() {
         let serial = |number: usize| -> SerialNumber { format!("{number:x}").parse().unwrap() };
         let mut table = DecisionTable::new();
         table.apply(&Command::Configure(Setting::Level {

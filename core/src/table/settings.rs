@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn a_repeated_acceptance_protects_what_the_lost_cluster_began_meanwhile() {
+    fn accepting_a_lost_cluster_again_advances_its_cutoff() {
         let at = Timestamp::from_unix_ms;
         let accept = |known, unix_ms| {
             let setting = Setting::Predecessor {

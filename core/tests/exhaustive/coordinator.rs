@@ -482,7 +482,7 @@ impl State {
         }
     }
 
-    /// Carries out the effects in order.
+    /// Executes the effects in order.
     fn execute_transaction_effects(
         &mut self,
         model: &Protocol,

@@ -633,7 +633,7 @@ impl State {
         }
     }
 
-    /// Carries out the effects in order; those after a record wait for the sync.
+    /// Executes the effects in order; those after a record wait for the sync.
     fn execute_branch_effects(
         &mut self,
         model: &Protocol,

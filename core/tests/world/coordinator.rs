@@ -471,7 +471,7 @@ impl World {
         self.execute_transaction_effects(node, id, effects);
     }
 
-    /// Carries out the effects in order.
+    /// Executes the effects in order.
     fn execute_transaction_effects(
         &mut self,
         node: usize,

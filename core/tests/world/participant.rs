@@ -373,7 +373,7 @@ impl World {
         self.execute_branch_effects(at, id, effects, inquire_at);
     }
 
-    /// Carries out the effects in order; those after a record wait for the sync.
+    /// Executes the effects in order; those after a record wait for the sync.
     fn execute_branch_effects(
         &mut self,
         at: &ParticipantId,

@@ -33,7 +33,7 @@ impl World {
             .collect()
     }
 
-    /// Carries out the pending steps that are not held, until none is left.
+    /// Executes the pending steps that are not held, until none is left.
     pub(crate) fn run(&mut self) {
         let free = |world: &Self, step: &Step| {
             let text = world.describe(step);
