@@ -48,7 +48,7 @@ pub struct Options {
     pub load: LoadOptions,
     /// The faults to inject.
     pub schedule: Schedule,
-    /// A TLS change to carry out instead of the faults. The load ends when the change is complete.
+    /// A TLS change to execute instead of the faults. The load ends when the change is complete.
     pub tls_change: Option<TlsChange>,
     /// Interval of audits during the transfers, if any.
     pub audit_every: Option<Duration>,

@@ -286,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn room_from_a_debit_is_available_once_it_is_on_disk() {
+    fn only_a_durable_debit_frees_room_under_the_balance_limit() {
         let mut holds = Holds::default();
         assert_eq!(promise(&mut holds, 1, debit(50), Cents::MAX), Ok(()));
         holds.apply(tx(1), debit(50));

@@ -70,7 +70,7 @@ pub(crate) struct ChangeUnderLoad<'a> {
 }
 
 impl ChangeUnderLoad<'_> {
-    /// Carries out the change, and then ends the load.
+    /// Executes the change, and then ends the load.
     pub(crate) async fn execute(mut self, change: TlsChange) -> Result<InjectedFaults, TlsChangeError> {
         self.settle().await?;
         match change {

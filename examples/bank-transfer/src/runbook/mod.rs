@@ -53,7 +53,7 @@ pub struct RunbookOptions {
     pub folder: PathBuf,
 }
 
-/// Carries out all steps, and audits the transfers. All processes have exited when this returns or is dropped.
+/// Executes all steps, and audits the transfers. All processes have exited when this returns or is dropped.
 pub async fn follow_runbook(options: RunbookOptions, progress: &Progress) -> Result<Report, RunError> {
     let failed = |problem, logs| RunError { problem, logs };
     let mut deployment =

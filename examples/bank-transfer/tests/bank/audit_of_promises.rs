@@ -78,7 +78,7 @@ fn an_audit_that_read_a_wrong_total() {
 }
 
 #[test]
-fn half_an_audit() {
+fn a_bank_sum_that_contradicts_the_audit_outcome_is_found() {
     let lost = planted(|evidence| {
         evidence.sums.get_mut(&BankName::North).unwrap().remove(&tx(50));
     });
