@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn callers_and_keys_have_an_id_and_requests_a_fingerprint() {
+    fn the_id_depends_on_caller_and_key_and_the_fingerprint_on_the_request() {
         let first = identity("ann", "POST", "/orders?a=1", "\"12\"", "x");
         for (other, is_same_id, is_same_request) in [
             (identity("ann", "POST", "/orders?a=1", "\"12\"", "x"), true, true),
