@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn one_in_a_thousand_may_fail() {
+    fn one_failure_in_a_thousand_operations_is_tolerated() {
         let mut run = SyntheticRun::new();
         for number in 0..1000 {
             run.commit(tx(number), transfer(0));
