@@ -71,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn mariadb_has_parameters_without_numbers() {
+    fn placeholders_become_question_marks_for_mariadb() {
         static STATEMENT: Statement = Statement::new("select a from t where b = $1 and c < $12 limit $3");
         let mariadb = "select a from t where b = ? and c < ? limit ?";
         assert_eq!(STATEMENT.text(Dialect::MariaDb), mariadb);

@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn large_deliveries_leave_less_room() {
+    async fn held_deliveries_count_against_the_byte_limit() {
         let held = Arc::new(HeldDeliveries::default());
         let first = held.hold(1, (), BYTES - 1).unwrap();
         assert_eq!(

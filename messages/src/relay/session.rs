@@ -469,7 +469,7 @@ pub(crate) mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_relay_of_an_outbox_that_reports_messages_does_not_poll() {
+    async fn a_relay_with_logical_replication_does_not_poll() {
         let (sender, new) = mpsc::unbounded_channel();
         let mut store = OutboxWithLog {
             new,

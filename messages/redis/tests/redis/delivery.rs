@@ -109,7 +109,7 @@ async fn a_dropped_receipt_causes_redelivery() {
 }
 
 #[tokio::test]
-async fn the_largest_options_deliver_beside_a_pending_message() {
+async fn maximum_prefetch_and_redelivery_timeout_do_not_block_delivery() {
     let (topic, mut options) = ("largest", options(&SERVER.url()));
     (options.prefetch, options.redeliver_after) = (usize::MAX, Duration::MAX);
     let publisher = RedisPublisher::new(options.clone());

@@ -552,7 +552,7 @@ async fn a_message_takes_effect_after_a_failed_discard() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_retry_keeps_the_message_that_got_its_number_after_a_failover() {
+async fn a_retry_keeps_another_dead_letter_that_reuses_its_number_after_a_failover() {
     for world in World::both("reused_number").await {
         world.expect_keys(0..1).await;
         let (broker, is_repaired) = (Broker::default(), Arc::new(AtomicBool::new(false)));

@@ -74,7 +74,7 @@ async fn an_offset_is_committed_with_its_effects_and_blocks_no_other() {
 }
 
 #[tokio::test]
-async fn a_long_run_of_offsets_is_compacted_beside_an_open_transaction() {
+async fn an_open_transaction_does_not_block_offset_compaction() {
     for world in World::both("long_run").await {
         let store = Inbox::new("billing").offsets(world.database.clone());
         let rows: Vec<String> = (0..1000)
@@ -116,7 +116,7 @@ async fn a_compaction_planned_for_a_small_table_does_not_read_other_partitions()
 }
 
 #[tokio::test]
-async fn a_partition_resumes_beside_a_serializable_branch_in_doubt() {
+async fn a_partition_resumes_while_a_serializable_branch_is_in_doubt() {
     let world = World::new(Dialect::Postgres, "serial_offsets").await;
     world.expect_keys(0..1).await;
     world

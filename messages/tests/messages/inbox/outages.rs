@@ -193,7 +193,7 @@ async fn a_committed_message_is_not_set_aside_while_its_mark_is_unreadable() {
 
 // With a paused clock no time passes while other messages are handled. Otherwise the backoff after the third attempt could end first.
 #[tokio::test(start_paused = true)]
-async fn a_message_that_fails_makes_room_for_others() {
+async fn a_failing_message_becomes_a_dead_letter_at_the_in_flight_limit() {
     let broker = Broker::default();
     broker.send([message(1, 0)]);
     let calls = Arc::new(AtomicU32::new(0));

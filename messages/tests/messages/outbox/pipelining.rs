@@ -47,7 +47,7 @@ async fn send_does_not_wait_for_the_server_and_keeps_the_order() {
 }
 
 #[tokio::test]
-async fn each_next_call_returns_the_error_of_a_message_and_nothing_is_committed() {
+async fn a_failed_pipelined_send_fails_the_next_call_and_nothing_is_committed() {
     let world = TestOutbox::postgres("refused_late").await;
     let mut sql = connect(&world).await;
     let tables = "create table effects (call text); alter table unanimo_outbox add constraint no_bad check (aggregateid <> 'b')";

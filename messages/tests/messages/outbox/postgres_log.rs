@@ -33,7 +33,7 @@ async fn wait_until_idle(world: &TestOutbox) {
 }
 
 #[tokio::test]
-async fn the_log_wakes_the_relay_and_its_slot_ends_with_it() {
+async fn logical_replication_wakes_the_relay_and_stopping_drops_the_slot() {
     let world = TestOutbox::logical("log_wakes").await;
     let broker = RefusingBroker::default();
     let relay = Relay::start(options(&world), broker.clone()).await.unwrap();
@@ -48,7 +48,7 @@ async fn the_log_wakes_the_relay_and_its_slot_ends_with_it() {
 }
 
 #[tokio::test]
-async fn a_branch_in_doubt_delays_the_log_and_no_other_message() {
+async fn a_branch_in_doubt_delays_logical_replication_but_no_other_message() {
     let world = TestOutbox::logical("log_in_doubt").await;
     let broker = RefusingBroker::default();
     let mut sql = world.connect().await;
@@ -87,7 +87,7 @@ async fn a_relay_follows_the_log_of_a_recreated_table() {
 }
 
 #[tokio::test]
-async fn a_relay_without_the_log_polls_and_reports_why() {
+async fn a_relay_without_logical_replication_polls_and_reports_why() {
     log::start();
     let world = TestOutbox::postgres("log_replica").await;
     let broker = RefusingBroker::default();
