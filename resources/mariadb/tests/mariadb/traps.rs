@@ -254,7 +254,7 @@ async fn a_snapshot_isolation_conflict_is_a_retryable_no() {
 
 /// The driver gives the reply of a cancelled statement to the next one, and so on for as long as the connection lives.
 #[tokio::test]
-async fn a_cancelled_statement_is_no_yes_and_its_connection_is_not_reused() {
+async fn a_cancelled_statement_prevents_a_yes_vote_and_its_connection_is_not_reused() {
     async fn check(world: &World, manager: impl ResourceManager) {
         let scripts: [&[&str]; 5] = [
             &[TAKE, &format!("{CANCEL_THEN}do 1")],

@@ -150,7 +150,7 @@ async fn refusals_say_whether_a_retry_may_succeed() {
 }
 
 #[tokio::test]
-async fn a_statement_that_a_migration_has_outdated_is_busy() {
+async fn a_statement_invalidated_by_a_migration_causes_a_retryable_no() {
     let world = World::new("outdated").await;
     let postgres = world.start().await;
     let insert = Script::new(&["insert into seats values (1, 'a') returning *"]);

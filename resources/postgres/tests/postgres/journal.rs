@@ -114,7 +114,7 @@ async fn an_old_dump_is_refused_without_a_restart_of_the_server() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_name_belongs_to_one_database() {
+async fn a_participant_of_the_same_name_on_another_database_is_refused() {
     let (one, other) = (
         World::new("one_database").await,
         World::new("other_database").await,
@@ -569,7 +569,7 @@ async fn assert_kind_is_refused(journal: &dyn SharedJournal) {
 
 /// Each kind of promises has its own table of marks, so a process of the other kind would run a repeated Prepare again.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_name_keeps_its_kind_of_promises() {
+async fn a_process_with_another_promise_kind_is_refused() {
     for (name, first) in [("kind_prepared", 0), ("kind_reserved", 1)] {
         let world = World::new(name).await;
         let journals = journals_of_both_kinds(&world).await;
