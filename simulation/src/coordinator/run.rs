@@ -160,7 +160,7 @@ impl World {
         self.execute_transaction_effects(node_index, run, effects);
     }
 
-    /// Carries out the effects in order. The node may crash after each.
+    /// Executes the effects in order. The node may crash after each.
     fn execute_transaction_effects(
         &mut self,
         node_index: usize,

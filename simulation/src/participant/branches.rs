@@ -58,7 +58,7 @@ impl World {
         }
     }
 
-    /// Gives one input to a branch and carries out the effects. Does nothing if the participant is down.
+    /// Gives one input to a branch and executes the effects. Does nothing if the participant is down.
     pub(super) fn step_branch(
         &mut self,
         node_index: usize,

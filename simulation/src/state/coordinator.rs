@@ -84,7 +84,7 @@ impl Run {
 /// A call to a member, retried until it is answered.
 #[derive(Clone, Debug)]
 pub(crate) struct Call {
-    /// The Prepare or Deliver effect that the call carries out.
+    /// The Prepare or Deliver effect that the call executes.
     pub(crate) effect: TransactionEffect,
     pub(crate) attempts: u32,
     /// Time of the next attempt.

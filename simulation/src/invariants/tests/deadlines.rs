@@ -135,7 +135,7 @@ fn deadline_verdict(happens: impl FnOnce(&mut DeadlineScenario)) -> Option<&'sta
 }
 
 #[test]
-fn a_deadline_counts_after_its_full_time_if_missing_members_were_called_until_the_end() {
+fn a_voting_timeout_is_valid_only_at_the_deadline_and_after_prepare_retries() {
     assert_eq!(
         deadline_verdict(|run| run.send_prepare(0, false)),
         None,
