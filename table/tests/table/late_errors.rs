@@ -39,7 +39,7 @@ fn a_checkpoint_returns_a_late_write_error() {
 
 /// sled panics if a sync fails while its database is dropped, as the database is after a failed opening.
 #[test]
-fn an_opening_returns_the_error_of_any_sync() {
+fn open_returns_the_error_of_any_fsync() {
     if let Some(directory) = env::var_os(CHILD) {
         let open = || open_with(directory.as_ref(), &options()).map(drop);
         match open().and_then(|()| open()) {
@@ -51,7 +51,7 @@ fn an_opening_returns_the_error_of_any_sync() {
     // All syncs from the n-th one fail.
     let failures = (1..)
         .map(|number| format!("error=EIO:when={number}+"))
-        .map(|fault| run_child("an_opening_returns_the_error_of_any_sync", "fsync", &fault))
+        .map(|fault| run_child("open_returns_the_error_of_any_fsync", "fsync", &fault))
         .take_while(|said| said != "created and reopened")
         .inspect(|error| assert!(error.contains("Input/output error"), "{error}"));
     assert!(failures.count() > 2);
