@@ -269,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_state_loses_whole_entries() {
+    fn an_oversized_tracestate_drops_whole_entries() {
         let entry = |key: &str, bytes: usize| format!("{key}={}", "1".repeat(bytes - key.len() - 1));
         let (large, first) = (entry("large", 129), entry("a", 128));
         let others = ["b", "c", "d"].map(|key| entry(key, 127)).join(",");
