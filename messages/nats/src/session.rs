@@ -10,7 +10,7 @@ use async_nats::{
     Subject, connection,
 };
 use percent_encoding::percent_decode_str;
-use tokio::sync::watch;
+use tokio::sync::{broadcast, watch};
 use unanimo_messages::broker::{Failure, Session, is_local, password, tls};
 
 use crate::NatsOptions;
@@ -20,28 +20,24 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Ping interval. The client closes a connection at the third ping without an answer.
 const PING_INTERVAL: Duration = Duration::from_secs(5);
 
+/// Maximum server errors that a call has not read. A call that misses its error times out.
+const MAX_ERRORS: usize = 256;
+
 /// A connection to the server. It never reconnects by itself. The caller opens a new connection instead, so the files with secrets are read
-/// again, and the buffered messages of timed-out calls are never sent.
+/// again, and messages buffered on a lost connection are never sent.
 #[derive(Clone, Debug)]
 pub(crate) struct Connection {
     pub(crate) client: Client,
     pub(crate) jetstream: Context,
-    state: watch::Receiver<State>,
-}
-
-#[derive(Clone, Debug, Default)]
-struct State {
-    is_lost: bool,
-    /// The last action that the server has forbidden, and the number of forbidden actions. The server sends no other reply to a forbidden
-    /// call.
-    forbidden: String,
-    refusals: u64,
+    is_lost: watch::Receiver<bool>,
+    /// The server's error texts. The server sends no other reply to a forbidden call.
+    errors: broadcast::Sender<Arc<str>>,
 }
 
 impl Session for Connection {
     fn is_open(&self) -> bool {
         // Checks both, because the client drops events under load.
-        !self.state.borrow().is_lost && self.client.connection_state() == connection::State::Connected
+        !*self.is_lost.borrow() && self.client.connection_state() == connection::State::Connected
     }
 }
 
@@ -50,7 +46,9 @@ impl Connection {
         let servers = servers(&options.url)?;
         let addresses: Vec<String> = servers.iter().map(address).collect();
         let addresses = addresses.join(", ");
-        let (sender, state) = watch::channel(State::default());
+        let (lost_sender, is_lost) = watch::channel(false);
+        let errors = broadcast::Sender::new(MAX_ERRORS);
+        let error_sender = errors.clone();
         // No option of the client prevents a reconnect. So the client gets only a weak reference to the credentials, which are dropped
         // after the first handshake. A reconnect then fails before it can send a buffered message.
         let credentials = Arc::new(credentials(&servers, options).await?);
@@ -67,7 +65,12 @@ impl Connection {
             .max_reconnects(servers.len())
             .tls_client_config(tls(options.certificates.as_deref()).await?)
             .event_callback(move |event| {
-                sender.send_modify(|state| state.record(event));
+                match event {
+                    Event::Disconnected | Event::Closed => _ = lost_sender.send(true),
+                    Event::ServerError(ServerError::Other(text)) => _ = error_sender.send(text.into()),
+                    // Other events fail no call, or are followed by a disconnect.
+                    _ => {}
+                }
                 ready(())
             });
         let asks_for_tls = servers.iter().any(ServerAddr::tls_required);
@@ -94,7 +97,8 @@ impl Connection {
         Ok(Self {
             client,
             jetstream,
-            state,
+            is_lost,
+            errors,
         })
     }
 
@@ -112,19 +116,21 @@ impl Connection {
 
     /// Waits until the connection is lost, or the server forbids one of these actions after this call.
     pub(crate) fn until_failure(&self, actions: &[&str]) -> impl Future<Output = Failure> {
-        let mut state = self.state.clone();
-        let earlier = state.borrow().refusals;
+        let (mut is_lost, mut errors) = (self.is_lost.clone(), self.errors.subscribe());
         async move {
-            let is_refused = |state: &State| {
-                state.refusals != earlier && actions.iter().any(|action| state.forbidden.contains(action))
-            };
-            let failed = state.wait_for(|state| state.is_lost || is_refused(state)).await;
-            match failed {
-                Ok(state) if !state.is_lost => Failure::Refused(format!(
-                    "NATS denied the request ({}): give the user this permission",
-                    state.forbidden
-                )),
-                _ => Failure::Unavailable("the connection to NATS is lost".to_owned()),
+            loop {
+                let error = tokio::select! {
+                    biased;
+                    _ = is_lost.wait_for(|is_lost| *is_lost) => return Failure::Unavailable("the connection to NATS is lost".to_owned()),
+                    error = errors.recv() => error,
+                };
+                if let Ok(error) = error
+                    && actions.iter().any(|action| error.contains(action))
+                {
+                    return Failure::Refused(format!(
+                        "NATS denied the request ({error}): give the user this permission"
+                    ));
+                }
             }
         }
     }
@@ -144,19 +150,6 @@ impl Connection {
         };
         let sent = self.run("$JS.ACK", sent).await?;
         sent.map_err(|error| Failure::Unavailable(format!("cannot acknowledge a message at NATS: {error}")))
-    }
-}
-
-impl State {
-    fn record(&mut self, event: Event) {
-        match event {
-            Event::Disconnected | Event::Closed => self.is_lost = true,
-            Event::ServerError(ServerError::Other(text)) => {
-                self.forbidden = text;
-                self.refusals += 1;
-            }
-            _ => {}
-        }
     }
 }
 
@@ -240,6 +233,29 @@ pub(crate) mod tests {
         client.write_all(b"PONG\r\n").await.unwrap();
         client.flush().await.unwrap();
         client
+    }
+
+    #[tokio::test]
+    async fn concurrent_calls_each_receive_their_permission_error() {
+        let server = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let options = NatsOptions::new(format!("nats://{}", server.local_addr().unwrap()));
+        let (connection, mut client) = tokio::join!(Connection::open(&options), accept_handshake(&server));
+        let connection = connection.unwrap();
+        let (first, second) = (
+            connection.until_failure(&["orders"]),
+            connection.until_failure(&["invoices"]),
+        );
+        for topic in ["orders", "invoices"] {
+            let error = format!("-ERR 'Permissions Violation for Publish to \"{topic}\"'\r\n");
+            client.write_all(error.as_bytes()).await.unwrap();
+        }
+        client.flush().await.unwrap();
+        for (failure, topic) in [(second.await, "invoices"), (first.await, "orders")] {
+            assert!(
+                matches!(&failure, Failure::Refused(reason) if reason.contains(topic)),
+                "{failure:?}"
+            );
+        }
     }
 
     #[tokio::test]
