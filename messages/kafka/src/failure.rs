@@ -29,7 +29,7 @@ pub(crate) fn no_topic(topic: &str) -> Failure {
 pub(crate) fn connect_failure(error: &KrafkaError, servers: &str) -> Failure {
     match error {
         KrafkaError::Auth { .. } => Failure::Refused(format!(
-            "Kafka at {servers} refuses the connection ({error}): check the name and the password, and with TLS the brokers' \
+            "Kafka at {servers} refuses the connection ({error}): check the credentials, and with TLS the brokers' \
              certificates and their CA in `certificates`"
         )),
         KrafkaError::Config { .. } => Failure::Refused(format!("the Kafka options are invalid ({error})")),

@@ -43,7 +43,7 @@ impl Session for Connection {
 
 impl Connection {
     pub(crate) async fn open(options: &NatsOptions) -> Result<Self, Failure> {
-        let servers = servers(&options.url)?;
+        let servers = parse_servers(&options.url)?;
         let addresses: Vec<String> = servers.iter().map(address).collect();
         let addresses = addresses.join(", ");
         let (lost_sender, is_lost) = watch::channel(false);
@@ -51,7 +51,7 @@ impl Connection {
         let error_sender = errors.clone();
         // No option of the client prevents a reconnect. So the client gets only a weak reference to the credentials, which are dropped
         // after the first handshake. A reconnect then fails before it can send a buffered message.
-        let credentials = Arc::new(credentials(&servers, options).await?);
+        let credentials = Arc::new(load_credentials(&servers, options).await?);
         let weak_credentials = Arc::downgrade(&credentials);
         let log_in = move |_| {
             let credentials = weak_credentials.upgrade().as_deref().cloned();
@@ -79,14 +79,14 @@ impl Connection {
         } else {
             settings.tls_optional()
         };
-        let client = settings.connect(without_users(&servers)?).await;
+        let client = settings.connect(strip_credentials(&servers)?).await;
         drop(credentials);
         let client = client.map_err(|error| connect_failure(&error, &addresses))?;
         let is_plain = !asks_for_tls && !client.server_info().tls_required;
         if is_plain && !servers.iter().all(|server| is_local(server.host())) {
             tracing::warn!(
                 server = addresses,
-                "the NATS connection is in plain text: write tls: in its URL"
+                "the NATS connection is in plain text; use a tls:// URL"
             );
         }
         let mut jetstream = match &options.domain {
@@ -153,13 +153,13 @@ impl Connection {
     }
 }
 
-fn servers(url: &str) -> Result<Vec<ServerAddr>, Failure> {
+fn parse_servers(url: &str) -> Result<Vec<ServerAddr>, Failure> {
     let servers: Result<Vec<ServerAddr>, _> = url.split(',').map(|one| one.trim().parse()).collect();
     servers.map_err(|_| bad_url())
 }
 
-/// Removes the users from the URLs, because the client logs them.
-fn without_users(servers: &[ServerAddr]) -> Result<Vec<ServerAddr>, Failure> {
+/// Strips the credentials from the URLs, because the client logs URLs.
+fn strip_credentials(servers: &[ServerAddr]) -> Result<Vec<ServerAddr>, Failure> {
     let without_user = |server: &ServerAddr| {
         let mut url = server.clone().into_inner();
         url.set_username("").and_then(|()| url.set_password(None)).ok()?;
@@ -179,7 +179,7 @@ fn address(server: &ServerAddr) -> String {
     format!("{}:{}", server.host(), server.port())
 }
 
-async fn credentials(servers: &[ServerAddr], options: &NatsOptions) -> Result<Auth, Failure> {
+async fn load_credentials(servers: &[ServerAddr], options: &NatsOptions) -> Result<Auth, Failure> {
     let decode = |text: &str| percent_decode_str(text).decode_utf8_lossy().into_owned();
     let server = servers.iter().find(|server| server.username().is_some());
     let user = server.and_then(ServerAddr::username).map(decode);
@@ -200,7 +200,7 @@ async fn credentials(servers: &[ServerAddr], options: &NatsOptions) -> Result<Au
 fn connect_failure(error: &ConnectError, addresses: &str) -> Failure {
     match error.kind() {
         ConnectErrorKind::AuthorizationViolation | ConnectErrorKind::Authentication => Failure::Refused(
-            format!("NATS at {addresses} refuses the user: check the name and the password"),
+            format!("NATS at {addresses} rejected the login: check the credentials"),
         ),
         ConnectErrorKind::Tls => Failure::Unavailable(format!(
             "cannot connect to NATS at {addresses} ({error}): check the server's certificate, and its CA in `certificates`"

@@ -8,7 +8,7 @@ use unanimo_messages::broker::Failure;
 pub(crate) fn of_connecting(error: &Error, address: &str, user: &str) -> Failure {
     match reply(error) {
         Some((AMQPErrorKind::Soft(AMQPSoftError::ACCESSREFUSED), _)) => Failure::Refused(format!(
-            "RabbitMQ at {address} refuses the user {user}: check the name and the password"
+            "RabbitMQ at {address} rejected the login of {user}: check the credentials"
         )),
         Some((AMQPErrorKind::Hard(AMQPHardError::NOTALLOWED), text)) => Failure::Refused(format!(
             "RabbitMQ at {address} refuses the virtual host ({text}): create it, or permit it with rabbitmqctl set_permissions"

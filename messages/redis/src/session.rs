@@ -76,7 +76,7 @@ impl Connection {
         if opened.is_ok() && secure.is_none() && !is_local(host) {
             tracing::warn!(
                 server = &*address,
-                "the Redis connection is in plain text: write rediss: in its URL"
+                "the Redis connection is in plain text; use a rediss:// URL"
             );
         }
         opened
@@ -127,7 +127,7 @@ fn connect_failure(error: &RedisError, address: &str) -> Failure {
     let says = |text| error.to_string().contains(text);
     match error.code() {
         Some("WRONGPASS" | "NOAUTH") => Failure::Refused(format!(
-            "Redis at {address} refuses the user: check the name and the password"
+            "Redis at {address} rejected the login: check the credentials"
         )),
         // The client replaces the code `DENIED` if it is the reply to `SELECT`.
         _ if says("protected mode") => Failure::Refused(format!(

@@ -37,9 +37,9 @@ async fn a_changed_password_needs_no_restart() {
     broker.require_sasl_plain("ann", "second");
     broker.crash(0);
     broker.restart(0);
-    let is_refused = |outcome: &Result<(), PublishError>| matches!(outcome, Err(PublishError::Unavailable { reason }) if reason.contains("check the name and the password"));
+    let is_refused = |outcome: &Result<(), PublishError>| matches!(outcome, Err(PublishError::Unavailable { reason }) if reason.contains("check the credentials"));
     publish_until(&publisher, is_refused).await;
-    wait_for_error(&mut subscriber, "check the name and the password").await;
+    wait_for_error(&mut subscriber, "check the credentials").await;
     fs::write(&file, "second").unwrap();
     publish_until(&publisher, Result::is_ok).await;
     wait_for_delivery(&mut subscriber).await;

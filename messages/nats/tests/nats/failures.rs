@@ -140,12 +140,12 @@ async fn errors_of_an_unusable_server_name_the_remedy() {
     let publisher = NatsPublisher::new(options(&url("wrong")));
     let (is_refused, reason) = refusal(&publisher, &message).await;
     assert!(
-        !is_refused && reason.contains("check the name and the password"),
+        !is_refused && reason.contains("check the credentials"),
         "{reason}"
     );
     assert!(!reason.contains("wrong") && !format!("{publisher:?}").contains("wrong"));
     let subscription = refused_subscription(options(&url("wrong")), "orders", "billing").await;
-    assert_failure(subscription, (true, "check the name and the password"));
+    assert_failure(subscription, (true, "check the credentials"));
     let publisher = NatsPublisher::new(options(&url("right")));
     assert_failure(
         refusal(&publisher, &message).await,

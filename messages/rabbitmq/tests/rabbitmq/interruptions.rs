@@ -156,13 +156,13 @@ async fn a_changed_password_needs_no_restart() {
     let refused = async {
         loop {
             let published = publisher.publish(&message("password", "a", 2)).await;
-            if published.is_err_and(|error| error.to_string().contains("refuses the user ann")) {
+            if published.is_err_and(|error| error.to_string().contains("rejected the login of ann")) {
                 break;
             }
         }
     };
     timeout(TIMEOUT, refused).await.unwrap();
-    wait_for_error(&mut subscriber, "refuses the user ann").await;
+    wait_for_error(&mut subscriber, "rejected the login of ann").await;
     fs::write(&file, "second\n").unwrap();
     publisher.publish(&message("password", "a", 2)).await.unwrap();
     wait_for_delivery(&mut subscriber).await;

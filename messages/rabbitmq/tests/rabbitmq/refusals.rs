@@ -150,7 +150,7 @@ async fn a_wrong_address_name_or_password_is_a_retryable_error() {
     for (options, expected) in [
         (
             RabbitMqOptions::new(url.replace(":guest", ":hush")),
-            format!("RabbitMQ at {address} refuses the user guest: check the name and the password"),
+            format!("RabbitMQ at {address} rejected the login of guest: check the credentials"),
         ),
         (
             RabbitMqOptions::new(format!("{url}/none")),

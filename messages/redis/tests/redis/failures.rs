@@ -177,12 +177,12 @@ async fn connection_and_permission_errors_name_the_remedy() {
         let publisher = RedisPublisher::new(options(&url));
         let (is_refused, reason) = refusal(&publisher, &message).await;
         assert!(
-            !is_refused && reason.contains("check the name and the password"),
+            !is_refused && reason.contains("check the credentials"),
             "{reason}"
         );
         assert!(!reason.contains("wrong") && !format!("{publisher:?}").contains("wrong"));
         let subscription = refused_subscription(options(&url), "orders").await;
-        assert_failure(subscription, (true, "check the name and the password"));
+        assert_failure(subscription, (true, "check the credentials"));
     }
     let url = format!("redis://:right@{}", server.address());
     run(&url, "ACL SETUSER reader on >right ~* +@all -xadd")

@@ -27,9 +27,9 @@ async fn a_changed_password_needs_no_restart() {
 
     server.set(&[("requirepass", "second")]);
     server.restart().unwrap();
-    let is_refused = |outcome: &Result<(), PublishError>| matches!(outcome, Err(PublishError::Unavailable { reason }) if reason.contains("refuses the user"));
+    let is_refused = |outcome: &Result<(), PublishError>| matches!(outcome, Err(PublishError::Unavailable { reason }) if reason.contains("rejected the login"));
     publish_until(&publisher, is_refused).await;
-    wait_for_error(&mut subscriber, "refuses the user").await;
+    wait_for_error(&mut subscriber, "rejected the login").await;
     fs::write(&file, "\u{feff}second\r\n").unwrap();
     publish_until(&publisher, Result::is_ok).await;
     wait_for_delivery(&mut subscriber).await;
