@@ -149,8 +149,10 @@ async fn conclude(
     };
     match report {
         Ok(report) => {
-            print(&report, json)?;
+            let printed = print(&report, json);
+            // Keeps the data of a failed audit even if the output is closed.
             folder.finish(report.holds());
+            printed?;
             Ok(if report.holds() {
                 ExitCode::SUCCESS
             } else {
@@ -228,7 +230,7 @@ fn print(report: &Report, json: bool) -> Result<(), AnyError> {
 enum Folder {
     /// Given with `--data`; never removed.
     Named(PathBuf),
-    /// Removed after a successful run.
+    /// Removed after a successful or interrupted run.
     Temporary(TempDir),
 }
 
@@ -256,9 +258,9 @@ impl Folder {
         }
     }
 
-    fn finish(self, holds: bool) {
+    fn finish(self, has_passed: bool) {
         let kept = match self {
-            Self::Temporary(_) if holds => return,
+            Self::Temporary(_) if has_passed => return,
             Self::Temporary(folder) => folder.keep(),
             Self::Named(path) => path,
         };
