@@ -37,7 +37,7 @@ pub enum ServerError {
         version: String,
     },
     /// Some settings have to change.
-    #[error("the server's settings do not allow promises: {}", join_settings(.0))]
+    #[error("unsupported server settings: {}", join_settings(.0))]
     Settings(Vec<WrongSetting>),
     /// Galera does not support XA.
     #[error(

@@ -45,7 +45,7 @@ pub enum ConnectError {
     /// The server cannot be reached, or refuses the connection.
     #[error("cannot connect to PostgreSQL: {0}")]
     Connection(#[from] ConnectionError),
-    /// The server cannot keep promises with its current settings.
+    /// A startup check of the server has failed.
     #[error(transparent)]
     Server(#[from] ServerError),
 }

@@ -18,15 +18,15 @@ const MIN_VERSION: usize = 130_000;
 /// The SQL expression for the WAL timeline of a primary.
 pub(super) const TIMELINE: &str = "left(pg_walfile_name(pg_current_wal_lsn()), 8)";
 
-/// The server cannot keep promises with its current settings.
+/// A startup check of the server has failed.
 #[derive(Debug, Error)]
 pub enum ServerError {
     /// Some settings have to change.
-    #[error("the server's settings do not allow promises: {}", join_settings(.0))]
+    #[error("unsupported server settings: {}", join_settings(.0))]
     Settings(Vec<WrongSetting>),
-    /// The role may neither create nor use a table of this crate.
+    /// The role cannot create a missing table, or lacks privileges on an existing one.
     #[error(
-        "the database role {role} may not create or use the table {table}: {reason}. Run as its owner:\n{sql}"
+        "the database role {role} may not create or use the table {table}: {reason}. Run as the owner of the schema or table:\n{sql}"
     )]
     Table {
         /// The name of the table that is missing or inaccessible.
@@ -60,8 +60,8 @@ pub enum ServerError {
     },
     /// The server does not report its position in the WAL.
     #[error(
-        "cannot read the server's WAL timeline ({}), by which a participant with a data folder detects a failover. Allow the role to call \
-         pg_current_wal_lsn() and pg_walfile_name(), or run without a data folder",
+        "cannot read the server's WAL timeline ({}). A participant with a data folder needs it to detect a failover. Allow the role to \
+         call pg_current_wal_lsn() and pg_walfile_name(), or run without a data folder",
         error_chain(.0)
     )]
     Timeline(tokio_postgres::Error),
@@ -148,7 +148,7 @@ pub(crate) async fn check(
     })
 }
 
-/// Some managed servers refuse the functions that each new connection for operations calls.
+/// Checks that the role can read the WAL timeline, which some managed servers forbid.
 async fn check_timeline(connection: &Connection) -> Result<(), ServerError> {
     match connection.rows(&format!("select {TIMELINE}")).await {
         Ok(_) => Ok(()),
