@@ -100,11 +100,11 @@ impl SetAsideBranches {
         if self.lifecycle.check_running().is_err() {
             return;
         }
-        let mut untried = self.stuck.untried();
+        let mut retries = self.stuck.list_shutdown_retries();
         // A failure ends the loop, so each generation starts with a different branch, to give every branch a turn.
-        let first = self.generation.starts() as usize % untried.len().max(1);
-        untried.rotate_left(first);
-        for transaction in untried {
+        let first = self.generation.starts() as usize % retries.len().max(1);
+        retries.rotate_left(first);
+        for transaction in retries {
             let Some(decision) = self.pending_decision(transaction) else {
                 continue;
             };

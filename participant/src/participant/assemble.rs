@@ -167,11 +167,11 @@ impl Assembly {
             .in_doubt
             .iter()
             .map(|promise| promise.branch.transaction());
-        let failed_before = std::mem::take(&mut replayed.failed_before);
+        let previous_errors = std::mem::take(&mut replayed.previous_errors);
         let stuck = Arc::new(StuckBranches::new(
             options.name.clone(),
             recovered.collect(),
-            failed_before,
+            previous_errors,
         ));
         let (max_backoff, disk_executor) = (options.retry_pause_max, self.parts.writing);
         let supervisor = Arc::new(CallSupervisor::new(

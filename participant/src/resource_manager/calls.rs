@@ -317,7 +317,7 @@ impl ResourceCalls {
         what: StuckCall,
         redo: Option<&Bytes>,
     ) -> Result<(), Interruption> {
-        if let Some(error) = self.stuck.failed_before(transaction) {
+        if let Some(error) = self.stuck.previous_error(transaction) {
             self.wait_for_operator(transaction, what, error.to_owned())
                 .await?;
         }

@@ -1,4 +1,4 @@
-//! Branches that the resource manager cannot finish. They are listed for operators, and other branches are not affected.
+//! Branches that the resource manager cannot finish. They are listed for operators, and do not stop the participant.
 //!
 //! The participant never abandons a decision, and never acknowledges it before it is applied. So a stuck branch waits: some are retried,
 //! others are *set aside* until an operator releases them.
@@ -44,9 +44,9 @@ pub struct StuckBranch {
     pub error: String,
     /// Time since this process detected the failure.
     pub since: Duration,
-    /// Whether its commit or abort is retried only on [request](crate::Participant::retry_branch). Otherwise the participant keeps
-    /// retrying. Always true for [`StuckCall::Restore`], although the participant retries that call itself, at the latest when it receives
-    /// the decision.
+    /// Whether its commit or abort is retried only on [request](crate::Participant::retry_branch), or once its holds are restored.
+    /// Otherwise the participant keeps retrying. Always true for [`StuckCall::Restore`], although the participant retries that call itself,
+    /// at the latest when it receives the decision.
     pub set_aside: bool,
 }
 
@@ -109,7 +109,7 @@ pub(crate) struct StuckBranches {
     /// Branches whose `restore` stopped an earlier start.
     failed_restore_before: BTreeSet<TransactionId>,
     /// Branches whose commit or abort stopped an earlier generation, with the error. A retry may stop the current generation, too.
-    failed_before: BTreeMap<TransactionId, String>,
+    previous_errors: BTreeMap<TransactionId, String>,
     branches: Mutex<BTreeMap<TransactionId, StuckState>>,
     /// Number of stuck branches, readable without the lock.
     count: AtomicUsize,
@@ -134,7 +134,7 @@ enum RetryState {
     Running,
     /// The call is being retried, and an alarm has been raised.
     Alarmed,
-    /// The call is not retried until an operator releases the branch.
+    /// The call is not retried until an operator releases the branch, or its holds are restored.
     SetAside,
 }
 
@@ -152,16 +152,16 @@ impl StuckBranches {
     pub(crate) fn new(
         participant: ParticipantId,
         recovered: BTreeSet<TransactionId>,
-        failed_before: BTreeMap<TransactionId, String>,
+        previous_errors: BTreeMap<TransactionId, String>,
     ) -> Self {
-        let (unrestored, failed_before): (BTreeMap<_, _>, BTreeMap<_, _>) = failed_before
+        let (unrestored, previous_errors): (BTreeMap<_, _>, BTreeMap<_, _>) = previous_errors
             .into_iter()
             .partition(|(_, error)| error.starts_with(RESTORE_FAILED));
         Self {
             participant,
             recovered,
             failed_restore_before: unrestored.into_keys().collect(),
-            failed_before,
+            previous_errors,
             branches: Mutex::default(),
             count: AtomicUsize::new(0),
             released: Notify::new(),
@@ -171,7 +171,7 @@ impl StuckBranches {
 
     /// Whether no branch is stuck, and no commit or abort has stopped an earlier generation. Takes no lock.
     pub(crate) fn is_empty(&self) -> bool {
-        self.count.load(Ordering::Relaxed) == 0 && self.failed_before.is_empty()
+        self.count.load(Ordering::Relaxed) == 0 && self.previous_errors.is_empty()
     }
 
     /// Whether the branch was prepared in an earlier generation.
@@ -193,7 +193,7 @@ impl StuckBranches {
         if stuck.retry == RetryState::Running && stuck.since.elapsed() >= ALARM_AFTER {
             stuck.retry = RetryState::Alarmed;
             tracing::error!(participant = %self.participant, %transaction, %call, error = %stuck.error,
-                "resource manager keeps failing on a decided branch; retrying, other branches are not affected");
+                "resource manager keeps failing to finish a branch; retrying, other branches are not affected");
         }
         self.recount(&branches);
     }
@@ -205,7 +205,7 @@ impl StuckBranches {
             StuckCall::Commit | StuckCall::Abort => REMEDY,
         };
         tracing::error!(participant = %self.participant, %transaction, %call, %error, remedy,
-            "a branch is set aside: the resource manager cannot finish it; other branches are not affected");
+            "a branch is set aside: the resource manager cannot finish it");
         let mut branches = self.lock();
         let known = branches.get(&transaction);
         let stuck = StuckState {
@@ -227,8 +227,8 @@ impl StuckBranches {
     }
 
     /// The error with which the branch stopped an earlier generation, if any.
-    pub(crate) fn failed_before(&self, transaction: TransactionId) -> Option<&str> {
-        self.failed_before.get(&transaction).map(String::as_str)
+    pub(crate) fn previous_error(&self, transaction: TransactionId) -> Option<&str> {
+        self.previous_errors.get(&transaction).map(String::as_str)
     }
 
     /// Whether a failed `restore` of this branch stopped an earlier start.
@@ -322,8 +322,8 @@ impl StuckBranches {
     }
 
     /// Branches that failed in an earlier generation and wait for an operator.
-    pub(crate) fn untried(&self) -> Vec<TransactionId> {
-        let candidates = self.failed_before.keys().copied();
+    pub(crate) fn list_shutdown_retries(&self) -> Vec<TransactionId> {
+        let candidates = self.previous_errors.keys().copied();
         candidates
             .filter(|transaction| self.is_set_aside(*transaction))
             .collect()

@@ -56,7 +56,7 @@ pub(crate) struct ReplayResult {
     /// The retained part of the journal.
     pub(crate) retention: RetentionIndex,
     /// Branches whose failure stopped an earlier generation, with the error.
-    pub(crate) failed_before: BTreeMap<TransactionId, String>,
+    pub(crate) previous_errors: BTreeMap<TransactionId, String>,
 }
 
 impl<'a> Replay<'a> {
@@ -134,14 +134,14 @@ impl<'a> Replay<'a> {
                 .any(|promise| promise.branch.transaction() == transaction)
         };
         let is_over = |transaction| closed > Some(transaction) && !is_in_doubt(transaction);
-        let failed_before = self.table.failures(is_over)?;
+        let previous_errors = self.table.failures(is_over)?;
         Ok(ReplayResult {
             in_doubt,
             generation: state.generation,
             registration_position: state.registered_position(Position(self.last.get())),
             checkpoint_state: self.checkpoint_state,
             retention: self.retention,
-            failed_before,
+            previous_errors,
         })
     }
 
