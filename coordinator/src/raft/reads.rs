@@ -68,7 +68,7 @@ impl Replica {
     }
 
     /// Finds records to forget among the first `limit` closed transactions after `after`. None at the end.
-    pub(crate) fn forgettable(
+    pub(crate) fn scan_expired_records(
         &self,
         after: Option<TransactionId>,
         limit: usize,
@@ -76,7 +76,7 @@ impl Replica {
         let settings = self.settings();
         self.shared
             .storage
-            .read(|table| expiry::forgettable(table, settings, after, limit))
+            .read(|table| expiry::scan_expired_records(table, settings, after, limit))
     }
 
     /// The binding in the slot of an idempotency key.
@@ -85,14 +85,14 @@ impl Replica {
     }
 
     /// Finds keys to release among the first `limit` idempotency keys of closed transactions after `after`. None at the end.
-    pub(crate) fn releasable(
+    pub(crate) fn scan_expired_keys(
         &self,
         after: Option<Vec<u8>>,
         limit: usize,
     ) -> Result<Option<ClosedKeys>, ReadTableError> {
         self.shared
             .storage
-            .read(|table| expiry::releasable(table, after, limit))
+            .read(|table| expiry::scan_expired_keys(table, after, limit))
     }
 
     /// The first `limit` registered participants after `after`, by name.

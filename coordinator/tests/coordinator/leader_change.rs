@@ -146,18 +146,18 @@ async fn stop_the_leader_under_load() -> (Duration, Vec<Status>) {
         let mut client = cluster.coordinator((old + 1 + number % 2) % 3).await;
         let (a, should_stop) = (a.clone(), should_stop.clone());
         initiators.spawn(async move {
-            let (mut committed, mut errors) = (0_u64, Vec::new());
+            let (mut decided, mut errors) = (0_u64, Vec::new());
             while !should_stop.load(Ordering::Relaxed) {
                 match client
                     .submit(submit_request(new_transaction(), &[(&a, "x")]))
                     .await
                 {
-                    Ok(_) => committed += 1,
+                    Ok(_) => decided += 1,
                     Err(error) if reason_of(&error) == Some(ErrorReason::NoLeader) => {}
                     Err(error) => errors.push(error),
                 }
             }
-            (committed, errors)
+            (decided, errors)
         });
     }
     let commits = |wanted: usize| {
@@ -182,8 +182,8 @@ async fn stop_the_leader_under_load() -> (Duration, Vec<Status>) {
     commits(a.received().len() + 20).await;
     should_stop.store(true, Ordering::Relaxed);
     let mut all_errors = Vec::new();
-    for (committed, errors) in initiators.join_all().await {
-        assert!(committed > 0);
+    for (decided, errors) in initiators.join_all().await {
+        assert!(decided > 0);
         all_errors.extend(errors);
     }
     // A connection may break during a stall.

@@ -30,7 +30,7 @@ const CALLERS: [(RoleKind, &str, bool); 5] = [
 
 /// Makes each call in each role at each node, once for the caller's own node or participant and once for a foreign one. A permitted call
 /// can still fail for other reasons.
-pub(crate) async fn check_every_cell(
+pub(crate) async fn check_permission_matrix(
     cluster: &TestCluster,
     authority: &Authority,
     [own, other]: [&TestParticipant; 2],

@@ -14,7 +14,7 @@ use crate::authority::Authority;
 use crate::cluster::{
     TestCluster, TestParticipant, eventually, new_transaction, registration, submit_request, until_known,
 };
-use crate::roles::check_every_cell;
+use crate::roles::check_permission_matrix;
 
 /// Connects the caller to each node. Retries, because a handshake may time out on a busy machine.
 async fn connections(cluster: &TestCluster, connector: &TlsConnector) -> [Channel; 3] {
@@ -42,7 +42,7 @@ async fn submit_in_plain_text(cluster: &TestCluster, index: usize, to: &TestPart
     submit(&channel, &[(to, "debit")]).await.unwrap()
 }
 
-/// Submits the same request under this key, with a new id. Returns the transaction that the key stands for.
+/// Submits the same request under this key, with a new id. Returns the transaction bound to the idempotency key.
 async fn submit_with_key(channel: &Channel, key: &str, to: &TestParticipant) -> String {
     let mut client = CoordinatorClient::new(channel.clone());
     eventually("an outcome", async || {
@@ -150,7 +150,7 @@ async fn every_node_enforces_roles_and_a_rolling_restart_disables_plain_text() {
         let mut client = CoordinatorClient::new(limited[index].clone());
         assert_forbidden(client.submit(forged).await, "the right to use bank-south");
     }
-    check_every_cell(&cluster, &authority, [north, south]).await;
+    check_permission_matrix(&cluster, &authority, [north, south]).await;
     assert_eq!(south.received(), []);
 
     assert_eq!(submit_in_plain_text(&cluster, 0, north).await, Decision::Commit);

@@ -106,7 +106,7 @@ async fn drop_expired(
     keys: &mut ExpiryScan<Vec<u8>>,
 ) -> Result<(), DriverError> {
     let page = |after| {
-        let page = shared.replica.forgettable(after, RECORDS_PER_COMMAND);
+        let page = shared.replica.scan_expired_records(after, RECORDS_PER_COMMAND);
         page.map_err(DriverError::storage)
     };
     let forget = async |transactions: Vec<TransactionId>| {
@@ -124,7 +124,7 @@ async fn drop_expired(
     };
     records.tick(page, forget).await?;
     let page = |after| {
-        let page = shared.replica.releasable(after, KEYS_PER_COMMAND);
+        let page = shared.replica.scan_expired_keys(after, KEYS_PER_COMMAND);
         page.map_err(DriverError::storage)
     };
     let release = |keys| shared.propose(Command::Release { keys });

@@ -12,8 +12,8 @@ use unanimo_table::{Batch, Table, TableError};
 use super::file::Pair;
 use super::store::SnapshotFile;
 use crate::raft::table::layout::{
-    APPLIED, AUDIT, BINDINGS, BOUND, HORIZON, INSTALLING, RECORDS, REGISTRATIONS, REVOKED, UNENDED,
-    put_binding, put_record, remove_binding, transaction_of, unended_key,
+    APPLIED, AUDIT, BINDINGS, HORIZON, INSTALLING, KEYS_BY_TRANSACTION, RECORDS, REGISTRATIONS, REVOKED,
+    UNENDED, put_binding, put_record, remove_binding, transaction_of, unended_key,
 };
 
 /// A batch is applied once its changes add up to this.
@@ -45,7 +45,7 @@ pub(in crate::raft) fn wipe(table: &dyn Table) -> Result<(), TableError> {
         RECORDS,
         HORIZON,
         BINDINGS,
-        BOUND,
+        KEYS_BY_TRANSACTION,
         REVOKED,
         REGISTRATIONS,
         AUDIT,

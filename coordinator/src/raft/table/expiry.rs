@@ -6,7 +6,8 @@ use unanimo_proto::storage::decode_decision_record;
 use unanimo_table::Table;
 
 use super::layout::{
-    BOUND, RECORDS, ReadTableError, bound_key, horizon, record, record_key, slot_of, transaction_of,
+    KEYS_BY_TRANSACTION, RECORDS, ReadTableError, bound_key, horizon, record, record_key, slot_of,
+    transaction_of,
 };
 
 /// One page of a scan over records or idempotency keys of closed transactions.
@@ -21,17 +22,20 @@ pub(crate) struct ClosedPage<Cursor, Item> {
 }
 
 pub(crate) type ClosedRecords = ClosedPage<TransactionId, TransactionId>;
-/// Idempotency keys with their transactions. The cursor is a key of [`BOUND`].
+/// Idempotency keys with their transactions. The cursor is a key of [`KEYS_BY_TRANSACTION`].
 pub(crate) type ClosedKeys = ClosedPage<Vec<u8>, (KeySlot, TransactionId)>;
 
-/// Finds keys to release among the first `limit` keys of closed transactions after `after`. None at the end.
-pub(in crate::raft) fn releasable(
+/// Finds expired idempotency keys among the first `limit` ones of closed transactions after `after`. None at the end.
+pub(in crate::raft) fn scan_expired_keys(
     table: &dyn Table,
     after: Option<Vec<u8>>,
     limit: usize,
 ) -> Result<Option<ClosedKeys>, ReadTableError> {
     let until = bound_key(horizon(table)?.watermark, &[]);
-    let from = after.map_or_else(|| BOUND.0.to_vec(), |after| [after.as_slice(), &[0]].concat());
+    let from = after.map_or_else(
+        || KEYS_BY_TRANSACTION.0.to_vec(),
+        |after| [after.as_slice(), &[0]].concat(),
+    );
     let (mut expired, mut kept) = (Vec::new(), 0);
     let mut last = None;
     for (bound, _) in table.scan(&from, Some(&until), limit)? {
@@ -48,7 +52,7 @@ pub(in crate::raft) fn releasable(
 }
 
 /// Finds records to forget among the first `limit` closed transactions after `after`. None at the end.
-pub(in crate::raft) fn forgettable(
+pub(in crate::raft) fn scan_expired_records(
     table: &dyn Table,
     settings: Option<Settings>,
     after: Option<TransactionId>,

@@ -46,7 +46,7 @@ pub(in crate::raft) const HORIZON: (&[u8], &[u8]) = (b"h", b"i");
 /// Idempotency keys.
 pub(in crate::raft) const BINDINGS: (&[u8], &[u8]) = (b"k", b"l");
 /// Idempotency keys by transaction.
-pub(in crate::raft) const BOUND: (&[u8], &[u8]) = (b"t", b"u");
+pub(in crate::raft) const KEYS_BY_TRANSACTION: (&[u8], &[u8]) = (b"t", b"u");
 pub(in crate::raft) const REGISTRATIONS: (&[u8], &[u8]) = (b"r", b"s");
 /// Revoked certificates.
 pub(in crate::raft) const REVOKED: (&[u8], &[u8]) = (b"n", b"o");

@@ -140,7 +140,7 @@ async fn tick(machine: &mut StateMachine, table: &dyn Table, log: &mut Log, now:
     let advance = log.entry(&[advance]);
     apply(machine, [advance]).await.unwrap();
     let mut after = None;
-    while let Some(page) = expiry::forgettable(table, None, after, PAGE).unwrap() {
+    while let Some(page) = expiry::scan_expired_records(table, None, after, PAGE).unwrap() {
         after = Some(page.last);
         let forget = log.entry(&[Command::Forget {
             transactions: page.expired,

@@ -20,7 +20,9 @@ use crate::raft::adapter::type_config::Entry;
 use crate::raft::failure::NodeFailure;
 use crate::raft::snapshot::store::SnapshotStore;
 use crate::raft::state_machine::StateMachine;
-use crate::raft::table::layout::{self, BINDINGS, BOUND, HORIZON, RECORDS, REGISTRATIONS, UNENDED};
+use crate::raft::table::layout::{
+    self, BINDINGS, HORIZON, KEYS_BY_TRANSACTION, RECORDS, REGISTRATIONS, UNENDED,
+};
 
 #[tokio::test]
 async fn a_snapshot_is_consistent_while_entries_are_applied() {
@@ -134,7 +136,15 @@ async fn a_snapshot_and_the_rest_of_the_log_equal_the_whole_log() {
         assert!(contents(&table) == contents(&whole), "seed {seed}: at the end");
     }
     assert_eq!(kinds.len(), KINDS, "a kind of command is missing: {kinds:?}");
-    let wanted = [RECORDS, UNENDED, HORIZON, BINDINGS, BOUND, REGISTRATIONS].map(|(from, _)| from[0]);
+    let wanted = [
+        RECORDS,
+        UNENDED,
+        HORIZON,
+        BINDINGS,
+        KEYS_BY_TRANSACTION,
+        REGISTRATIONS,
+    ]
+    .map(|(from, _)| from[0]);
     assert!(
         wanted.iter().all(|prefix| prefixes.contains(prefix)),
         "{prefixes:?}"

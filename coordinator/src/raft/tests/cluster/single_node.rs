@@ -108,7 +108,7 @@ async fn a_failed_read_of_the_table_stops_the_replica() {
         |replica| replica.horizon().is_err(),
         |replica| replica.unended(None, 1).is_err(),
         |replica| replica.registrations(None, 1).is_err(),
-        |replica| replica.forgettable(None, 1).is_err(),
+        |replica| replica.scan_expired_records(None, 1).is_err(),
     ];
     for read in reads {
         let table = MemoryTable::new();
