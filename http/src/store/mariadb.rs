@@ -20,7 +20,7 @@ use crate::identity::{Identity, KeyId};
 pub(super) const SESSION: &str = "set autocommit = 0";
 
 /// Sets the idle transaction timeout, and the statement timeout unless the service sets its own.
-const LIMITS: &str = "set idle_transaction_timeout = ?, \
+const SET_TIMEOUTS: &str = "set idle_transaction_timeout = ?, \
      max_statement_time = if(@@max_statement_time = 0, ?, @@max_statement_time)";
 
 /// Rolls back, and turns `autocommit` off again in case a handler has turned it on.
@@ -89,14 +89,14 @@ const REMOVE: &str = "set statement time_zone = '+00:00', sql_safe_updates = 0 f
 const READ_COMMITTED: &str = "set transaction isolation level read committed";
 
 /// Sets the statement and idle timeouts of a new session, and its first savepoint.
-pub(super) async fn set_limits(sql: &mut impl Connection, limit: Duration) -> Result<(), BoxError> {
+pub(super) async fn set_timeouts(sql: &mut impl Connection, limit: Duration) -> Result<(), BoxError> {
     let seconds = Value::Integer(limit.as_secs_f64().ceil() as i64);
-    sql.execute(LIMITS, &[seconds, seconds]).await?;
+    sql.execute(SET_TIMEOUTS, &[seconds, seconds]).await?;
     roll_back(sql).await
 }
 
 /// Inserts the key if it is free. A key without a response is free again after `expiry` seconds.
-pub(super) async fn take(
+pub(super) async fn claim(
     sql: &mut impl Connection,
     request: &Identity,
     expiry: i64,
@@ -117,7 +117,7 @@ pub(super) async fn take(
         };
         match (row.bytes(0), row.integer(1)) {
             (Some(record), _) => return Ok(KeyState::Answered(record)),
-            (None, received) if received > expired_until(expiry) => return Ok(KeyState::Unanswered),
+            (None, received) if received > expiry_cutoff(expiry) => return Ok(KeyState::Unanswered),
             // Deletes the expired key here, because the clean-up finds only keys that have a response.
             (None, received) => {
                 let key = [high, low, Value::Integer(received)];
@@ -157,7 +157,7 @@ pub(super) async fn remove_old(sql: &mut impl Connection, seconds: i64) -> Resul
     sql.execute("rollback", &[]).await?;
     sql.execute(READ_COMMITTED, &[]).await?;
     sql.begin().await?;
-    let values = [expired_until(seconds), seconds].map(Value::Integer);
+    let values = [expiry_cutoff(seconds), seconds].map(Value::Integer);
     let rows = sql.execute(REMOVE, &values).await?;
     sql.commit().await?;
     roll_back(sql).await?;
@@ -166,6 +166,6 @@ pub(super) async fn remove_old(sql: &mut impl Connection, seconds: i64) -> Resul
 }
 
 /// The cutoff for request times: now minus this many seconds.
-fn expired_until(seconds: i64) -> i64 {
+fn expiry_cutoff(seconds: i64) -> i64 {
     to_micros(SystemTime::now()).saturating_sub(seconds.saturating_mul(1_000_000))
 }

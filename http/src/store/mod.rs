@@ -83,11 +83,11 @@ impl<D: Database> Store<D> {
         let claimed = pin!(async {
             loop {
                 let lease = self.pool.take_until(deadline).await?;
-                let mut lease = self.set_limits(lease.ok_or(ClaimError::NoConnection)?).await?;
+                let mut lease = self.set_timeouts(lease.ok_or(ClaimError::NoConnection)?).await?;
                 let sql = &mut lease.connection;
                 let state = match sql.dialect() {
-                    Dialect::Postgres => postgres::take(sql, &request.id, self.server_timeout).await,
-                    Dialect::MariaDb => mariadb::take(sql, request, self.expiry()).await,
+                    Dialect::Postgres => postgres::claim(sql, &request.id, self.server_timeout).await,
+                    Dialect::MariaDb => mariadb::claim(sql, request, self.expiry()).await,
                 };
                 let claim = match state {
                     Ok(KeyState::Acquired) => return Ok(Claim::Granted(lease)),
@@ -120,14 +120,14 @@ impl<D: Database> Store<D> {
     }
 
     /// Sets the statement and idle timeouts of a new session.
-    async fn set_limits(&self, mut lease: Lease<D::Connection>) -> Result<Lease<D::Connection>, BoxError> {
+    async fn set_timeouts(&self, mut lease: Lease<D::Connection>) -> Result<Lease<D::Connection>, BoxError> {
         if lease.was_idle {
             return Ok(lease);
         }
         let sql = &mut lease.connection;
         match sql.dialect() {
-            Dialect::Postgres => postgres::set_limits(sql, self.server_timeout).await?,
-            Dialect::MariaDb => mariadb::set_limits(sql, self.server_timeout).await?,
+            Dialect::Postgres => postgres::set_timeouts(sql, self.server_timeout).await?,
+            Dialect::MariaDb => mariadb::set_timeouts(sql, self.server_timeout).await?,
         }
         Ok(lease)
     }
@@ -157,7 +157,7 @@ impl<D: Database> Store<D> {
         let mut removed = 0;
         loop {
             let step = with_default_timeout(async {
-                let mut lease = self.set_limits(self.pool.take().await?).await?;
+                let mut lease = self.set_timeouts(self.pool.take().await?).await?;
                 let sql = &mut lease.connection;
                 let removed = match sql.dialect() {
                     Dialect::Postgres => postgres::remove_old(sql, self.retention).await?,

@@ -22,7 +22,7 @@ macro_rules! select_limits {
 }
 
 /// Applies the settings to a session.
-const LIMITS: &str = select_limits!("$1", false);
+const SET_TIMEOUTS: &str = select_limits!("$1", false);
 
 /// The condition that takes the key's lock. Fails on a read-only server, which refuses the `set_config`. The error closes the connection,
 /// which after a switchover would otherwise keep reading the stale responses of the old primary.
@@ -36,7 +36,7 @@ macro_rules! where_locked {
 /// Takes the key's lock, and returns a row if the lock was free.
 const LOCK: &str = concat!("select ", where_locked!());
 
-/// Takes the key's lock in a session that a pooler shares, and applies the settings of [`LIMITS`] to this transaction only.
+/// Takes the key's lock in a session that a pooler shares, and applies the settings of [`SET_TIMEOUTS`] to this transaction only.
 const LIMITED_LOCK: &str = concat!(select_limits!("$2", true), where_locked!());
 
 /// Checks whether the key has a response. This is a separate statement, run after taking the lock, so that its snapshot includes the commit
@@ -59,16 +59,16 @@ const REMOVE: &str = "with expired as materialized (select id_high, id_low from 
      delete from unanimo_http_responses where (id_high, id_low) in (table expired)";
 
 /// Sets the timeouts of a new session. Behind a pooler, where clients share sessions, each claim sets them for its transaction.
-pub(super) async fn set_limits(sql: &mut impl Connection, limit: Duration) -> Result<(), BoxError> {
+pub(super) async fn set_timeouts(sql: &mut impl Connection, limit: Duration) -> Result<(), BoxError> {
     if sql.owns_session() {
         let limit = limit.as_millis().to_string();
-        sql.execute(LIMITS, &[Value::Text(&limit)]).await?;
+        sql.execute(SET_TIMEOUTS, &[Value::Text(&limit)]).await?;
     }
     Ok(())
 }
 
 /// Begins a transaction, and locks the key if it is free.
-pub(super) async fn take(
+pub(super) async fn claim(
     sql: &mut impl Connection,
     id: &KeyId,
     limit: Duration,
