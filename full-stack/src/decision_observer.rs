@@ -1,5 +1,5 @@
 //! Checks decisions where they are made: a transaction is decided once any node has applied its record, and no crash may revoke it. A
-//! reported outcome has to be on the disks of a quorum, and a Commit requires a durable Prepared record at every member.
+//! reported outcome has to be on the disks of a quorum, and a Commit requires a durable Prepared record at every member that writes.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -78,7 +78,7 @@ impl DecisionObserver {
         }
     }
 
-    /// Checks that all members of a committed transaction have a durable Prepared record (R3).
+    /// Checks that each writing member of a committed transaction has a durable record with the transaction's id (R3).
     fn check_promised(&self, transaction: TransactionId) {
         let writers = lock(&self.writers).get(&transaction).cloned().unwrap_or_default();
         let has_promised = |name: &&String| {

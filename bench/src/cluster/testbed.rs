@@ -76,8 +76,7 @@ pub(crate) enum Problem {
     #[error("cannot measure fdatasync: {0}")]
     SyncProbe(#[from] std::io::Error),
     #[error(
-        "a forced write took {fdatasync_us:.1} us, so it did not reach a disk: no figures; name a folder on a disk with \
-         --data"
+        "a forced write took {fdatasync_us:.1} us, which is too fast for a disk; set --data to a folder on a disk"
     )]
     FsyncTooFast { fdatasync_us: f64 },
     #[error("no payment was made within {duration:?}")]

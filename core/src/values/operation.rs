@@ -9,7 +9,7 @@ use bytes::Bytes;
 pub struct Operation(Bytes);
 
 impl Operation {
-    /// An operation from its bytes.
+    /// Wraps a payload without parsing it.
     pub fn new(bytes: impl Into<Bytes>) -> Self {
         Self(bytes.into())
     }

@@ -68,7 +68,7 @@ impl fmt::Display for Report {
         )?;
         writeln!(
             f,
-            "killed and started again, in both runs: {}",
+            "killed and restarted, in both runs: {}",
             with.killed.join(", ")
         )?;
         for violation in with.findings.violations.iter().take(MAX_VIOLATIONS_SHOWN) {

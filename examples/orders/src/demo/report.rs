@@ -38,7 +38,7 @@ impl fmt::Display for Report {
         for (item, left) in &self.left {
             writeln!(f, "  {item:<28}{left:>5}")?;
         }
-        writeln!(f, "killed and started again: {}", self.killed.join(", "))?;
+        writeln!(f, "killed and restarted: {}", self.killed.join(", "))?;
         for problem in self.unanswered.iter().chain(&self.violations) {
             writeln!(f, "{problem}")?;
         }
