@@ -486,6 +486,28 @@ async fn a_missing_promise_of_a_closed_transaction_is_reported_as_possibly_commi
     }
 }
 
+/// A lookup that finds a record does not report the watermark.
+#[tokio::test]
+async fn a_heartbeat_updates_the_watermark() {
+    let coordinator = FakeCoordinator::start();
+    let journal = Journal::new();
+    let (process, peer) = start(&coordinator, journal.clone()).await;
+    let (lost, below) = (transaction(2), transaction(3));
+    assert_eq!(peer.prepare(lost, "x").await.unwrap().vote, Vote::Yes);
+    let Lookup::Promised { witness, record } = journal.find(lost).await.unwrap() else {
+        panic!("the Yes has no record");
+    };
+    let unprepared = Lookup::Unprepared { witness, record };
+    journal.promises.lock().unwrap().insert(lost, unprepared);
+    journal.state.lock().unwrap().closed = Some(below);
+    let heartbeats = || journal.heartbeats.load(Ordering::Relaxed);
+    let before = heartbeats();
+    eventually("the watermark is read", || heartbeats() > before + 1).await;
+    peer.commit(lost).await.unwrap_err();
+    let error = &process.stuck_branches()[0].error;
+    assert!(error.contains("another process may have committed it"), "{error}");
+}
+
 /// A promoted standby may have the promise, but not the commit.
 #[tokio::test]
 async fn a_commit_is_repeated_if_the_server_changes_before_its_sync() {
