@@ -19,7 +19,7 @@ use unanimo_proto::transport::{
 };
 use unanimo_proto::v1;
 use unanimo_proto::{
-    ErrorReason, Inquiry, InquiryAnswer, Outcome, RegisterMessage, add_version, members_to_wire,
+    ErrorReason, Inquiry, InquiryAnswer, Outcome, RegisterMessage, Registering, add_version, members_to_wire,
     operation_branches, transaction_from_wire, whole_milliseconds,
 };
 use unanimo_trace::{Span, SpanKind};
@@ -163,8 +163,8 @@ impl Client {
     /// retention window, the same key with the same branches gives the outcome of the same transaction, from any process of this
     /// client and through any node (R12). Also returns that transaction's id.
     ///
-    /// The same key with other branches is refused with [`ErrorReason::RequestMismatch`], which names the hashes of both. An abort is an
-    /// outcome, too: to run an aborted request again, use a new key.
+    /// The same key with different branches is refused with [`ErrorReason::RequestMismatch`]; the error names both request hashes. An abort
+    /// is an outcome, too: to run an aborted request again, use a new key.
     pub async fn submit_with_key(
         &self,
         key: &IdempotencyKey,
@@ -223,7 +223,7 @@ impl Client {
         let call = async |connection: Arc<Connection>, until| {
             let reply = connection.submit(&request, until).await?;
             self.note_granted(reply.voting_timeout_ms);
-            // The key may be bound to a transaction that was submitted before.
+            // With a key, the reply may name a different transaction: the earlier one to which the key is bound.
             let answered = if keyed {
                 self.check_cluster(&reply.cluster)?;
                 transaction_from_wire(&reply.transaction).map_err(malformed)?
@@ -287,8 +287,8 @@ impl Client {
 
     /// Commits an interactive transaction whose participants have joined. Usually called through
     /// [`InteractiveTransaction::commit`](crate::InteractiveTransaction::commit), which knows the participants. Call it directly to
-    /// retry after [`CommitError::Unknown`], also from another process. A retry must name the same participants, because they
-    /// identify the request (R12).
+    /// retry after [`CommitError::Unknown`], even from another process. A retry must name the same participants, because they identify the
+    /// request (R12).
     ///
     /// # Errors
     ///
@@ -433,8 +433,8 @@ impl Client {
 
     /// Registers a participant with its address and its witness: the generation and journal position (R11). For participants.
     /// [`ErrorReason::Outdated`] is permanent: the participant runs on a stale copy of its data.
-    pub async fn register(&self, registering: &RegisterMessage, timeout: Duration) -> Result<(), CallError> {
-        self.register_at(registering, timeout).await.map(drop)
+    pub async fn register(&self, registering: &Registering, timeout: Duration) -> Result<(), CallError> {
+        self.register_at(&registering.into(), timeout).await.map(drop)
     }
 
     /// As [`register`](Self::register). Returns the identity of the cluster, if it has one, and the revoked certificates.

@@ -41,7 +41,7 @@ use unanimo_proto::{
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// Timeout of calls that get no answer. Long enough to send them.
 const SHORT_TIMEOUT: Duration = Duration::from_secs(2);
-/// A number of scripted answers that lasts while [`before_timeout`] repeats a call for three minutes, at about ten attempts a call.
+/// Enough scripted answers for [`before_timeout`] to repeat a call for three minutes, at about ten attempts a call.
 const MANY: usize = 3000;
 
 /// The reaction of the coordinator to one call.
@@ -61,7 +61,6 @@ struct ScriptedCoordinator {
     answers: Arc<Mutex<VecDeque<Answer>>>,
     requests: Arc<Mutex<Vec<v1::SubmitRequest>>>,
     begun: Arc<AtomicU64>,
-    /// The abort requests.
     aborts: watch::Sender<Vec<v1::AbortTransactionRequest>>,
     /// The serial numbers of the certificates with which `submit` was called.
     serials: Arc<Mutex<BTreeSet<String>>>,
@@ -318,7 +317,7 @@ async fn every_indefinite_answer_is_retried_with_the_same_id_and_branches() {
     assert!(requests.len() >= attempts, "{} attempts", requests.len());
     assert!(
         requests.iter().all(|request| *request == requests[0]),
-        "every attempt is the same request"
+        "every attempt must send the same request"
     );
     assert_eq!(requests[0].transaction, transaction.to_string());
 }
@@ -886,10 +885,10 @@ async fn queries_are_answered_retried_or_refused() {
         Some(Decision::Commit)
     );
     assert_eq!(client.outcome(transaction, TIMEOUT).await.unwrap(), None);
-    let registering = unanimo_proto::RegisterMessage {
+    let registering = unanimo_proto::Registering {
         participant: "a".parse().unwrap(),
         registration: unanimo_core::table::Registration {
-            addresses: unanimo_core::table::Addresses::One("127.0.0.1:1".to_owned()),
+            address: "127.0.0.1:1".to_owned(),
             witness: Default::default(),
         },
     };
@@ -979,7 +978,7 @@ async fn a_call_fails_before_its_timeout_if_no_node_accepts_the_client_certifica
         let credentials = Credentials::open(authority.folder("client/billing")).unwrap();
         Client::connect_with(credentials, "test".parse().unwrap(), nodes.clone()).unwrap()
     };
-    // The timeout is longer than the test may take.
+    // The call must fail fast: its timeout exceeds the test's time limit.
     let (_, refused) = submit(&connect(&other), Duration::from_secs(3600)).await;
     let refused = refused.unwrap_err();
     assert!(refused.is_definite(), "{refused}");

@@ -41,7 +41,7 @@ pub use horizon::Horizon;
 pub use identity::{ClusterIdentity, IdentityError, Predecessors};
 pub use key_slot::{Binding, KeySlot};
 pub use record::{DecisionRecord, Witness};
-pub use registration::{Addresses, Registration};
+pub use registration::{Addresses, Registration, RegistryEntry};
 pub use revocation::{MAX_REVOKED, Revocation, may_revoke, revoked_until};
 pub use settings::{CATCH_UP, Level, Setting, Settings, max_time_step, retained_for, time_step};
 
@@ -54,9 +54,9 @@ pub trait View {
     fn record(&self, transaction: TransactionId) -> Result<Option<DecisionRecord>, Self::Error>;
 
     /// The registration of a participant, if it has ever registered.
-    fn registration(&self, participant: &ParticipantId) -> Result<Option<Registration>, Self::Error>;
+    fn registration(&self, participant: &ParticipantId) -> Result<Option<RegistryEntry>, Self::Error>;
 
-    /// Whether a participant is registered, and was not removed since. Hot path, as is [`witness`](Self::witness).
+    /// Whether a participant is registered and has not been removed. Hot path, as is [`witness`](Self::witness).
     fn is_registered(&self, participant: &ParticipantId) -> Result<bool, Self::Error> {
         let known = self.registration(participant)?;
         Ok(known.is_some_and(|known| !known.is_removed()))
@@ -163,7 +163,7 @@ fn raise_witness<V: View>(
     witness: Witness,
 ) -> Result<Option<Change>, V::Error> {
     // Only a witness of the registered generation raises the position. A witness of a later generation would make that generation's pending
-    // registration look outdated. A witness of an earlier generation is not needed, because the registration since then proved that no
+    // registration look outdated. A witness of an earlier generation is not needed, because the later registration proved that no
     // decided promise is missing. It could also do harm: an abort may carry the witness of a vote that the participant has lost, which
     // would make the next registration look outdated.
     let known = view.witness(participant)?;
@@ -289,8 +289,8 @@ fn unregister<V: View>(
     let known = view
         .registration(participant)?
         .filter(|known| !known.is_removed());
-    let changes = known.map(|Registration { witness, .. }| {
-        let removed = Registration {
+    let changes = known.map(|RegistryEntry { witness, .. }| {
+        let removed = RegistryEntry {
             addresses: Addresses::None,
             witness,
         };
@@ -317,7 +317,7 @@ fn forget<V: View>(
 fn register<V: View>(
     view: &V,
     participant: &ParticipantId,
-    new: &Registration,
+    new: &RegistryEntry,
 ) -> Result<(Vec<Change>, CommandResult), V::Error> {
     let Some(known) = view.registration(participant)? else {
         return Ok((
@@ -342,7 +342,7 @@ fn register<V: View>(
     if refused && !mutants::is_on(Mutant::M25) {
         return Ok((Vec::new(), CommandResult::Outdated { known }));
     }
-    let registration = Registration {
+    let registration = RegistryEntry {
         witness: known.witness.highest(new.witness),
         ..new.clone()
     };
@@ -358,7 +358,7 @@ fn register<V: View>(
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct DecisionTable {
     records: BTreeMap<TransactionId, DecisionRecord>,
-    registrations: BTreeMap<ParticipantId, Registration>,
+    registrations: BTreeMap<ParticipantId, RegistryEntry>,
     bindings: BTreeMap<KeySlot, Binding>,
     horizon: Horizon,
     settings: Option<Settings>,
@@ -425,7 +425,7 @@ impl View for DecisionTable {
         Ok(self.records.get(&transaction).cloned())
     }
 
-    fn registration(&self, participant: &ParticipantId) -> Result<Option<Registration>, Infallible> {
+    fn registration(&self, participant: &ParticipantId) -> Result<Option<RegistryEntry>, Infallible> {
         Ok(self.registrations.get(participant).cloned())
     }
 

@@ -10,7 +10,7 @@ use proptest::collection::{btree_map, btree_set, vec};
 use proptest::prelude::*;
 use unanimo_core::table::{
     Addresses, AuditEntry, Binding, ClusterIdentity, Command, CommandResult, DecisionRecord, DecisionTable,
-    Horizon, KeySlot, Level, Proposal, Registration, Revocation, Setting, View, Witness, retained_for,
+    Horizon, KeySlot, Level, Proposal, RegistryEntry, Revocation, Setting, View, Witness, retained_for,
 };
 use unanimo_core::{
     AbortReason, ClientId, Decision, Generation, IdempotencyKey, Members, ParticipantId, Position,
@@ -55,7 +55,7 @@ fn decide(number: u8, decision: Decision) -> Proposal {
 fn register(number: u8, address: &str, witness: Witness) -> Command {
     Command::Register {
         participant: participant(number),
-        registration: Registration {
+        registration: RegistryEntry {
             addresses: Addresses::One(address.to_owned()),
             witness,
         },
@@ -67,7 +67,7 @@ fn register_shared(number: u8, addresses: &[&str], witness: Witness) -> Command 
     let addresses = addresses.iter().map(|address| (*address).to_owned());
     Command::Register {
         participant: participant(number),
-        registration: Registration {
+        registration: RegistryEntry {
             addresses: Addresses::Shared(addresses.collect()),
             witness,
         },
@@ -131,7 +131,7 @@ fn is_bound(table: &DecisionTable, slot: &KeySlot) -> bool {
     })
 }
 
-fn registration_of(table: &DecisionTable, number: u8) -> Registration {
+fn registration_of(table: &DecisionTable, number: u8) -> RegistryEntry {
     let Ok(registration) = table.registration(&participant(number));
     registration.expect("the participant is registered")
 }
@@ -191,7 +191,7 @@ fn acknowledgements_only_remove_members() {
     assert_eq!(
         table.records()[&transaction(1)].unacknowledged,
         members(&[2]),
-        "a duplicate Decide restores no member"
+        "a duplicate Decide must not undo an acknowledgement"
     );
     table.apply(&acknowledge(&[2]));
     assert!(table.records()[&transaction(1)].is_ended());
@@ -476,7 +476,7 @@ fn keys_are_scoped_per_client() {
     assert!(table.bindings().is_empty());
 }
 
-/// A caller without a certificate may be any client, because that client's other processes may already have certificates.
+/// A caller without a certificate may belong to any client: during a TLS rollout, only some of a client's processes have certificates.
 #[test]
 fn a_plaintext_caller_finds_its_binding_among_those_of_all_clients() {
     let mut table = applied(&DecisionTable::new(), &[at_level(Level::OWNERSHIP)]);

@@ -13,7 +13,7 @@ use prost::Message as _;
 use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint, key_len};
 use thiserror::Error;
 use unanimo_core::table::{
-    Addresses, Binding, Command, DecisionRecord, Horizon, KeySlot, Proposal, Registration, Witness,
+    Addresses, Binding, Command, DecisionRecord, Horizon, KeySlot, Proposal, RegistryEntry, Witness,
 };
 
 use unanimo_core::{
@@ -143,7 +143,7 @@ pub fn decode_decision_record(bytes: &[u8]) -> Result<DecisionRecord, Unreadable
     })
 }
 
-fn registration_to_disk(registration: &Registration) -> disk::Registration {
+fn registration_to_disk(registration: &RegistryEntry) -> disk::Registration {
     let (address, shared_addresses) = addresses_to_wire(&registration.addresses);
     disk::Registration {
         address,
@@ -153,7 +153,7 @@ fn registration_to_disk(registration: &Registration) -> disk::Registration {
     }
 }
 
-fn registration_from_disk(registration: disk::Registration) -> Registration {
+fn registration_from_disk(registration: disk::Registration) -> RegistryEntry {
     let witness = Witness {
         generation: Generation(registration.generation),
         position: Position(registration.position),
@@ -163,16 +163,16 @@ fn registration_from_disk(registration: disk::Registration) -> Registration {
         _ if registration.shared_addresses.is_empty() => Addresses::None,
         _ => Addresses::Shared(registration.shared_addresses.into_iter().collect()),
     };
-    Registration { addresses, witness }
+    RegistryEntry { addresses, witness }
 }
 
 /// Encodes a registration for the table.
-pub fn encode_registration(registration: &Registration) -> Vec<u8> {
+pub fn encode_registration(registration: &RegistryEntry) -> Vec<u8> {
     registration_to_disk(registration).encode_to_vec()
 }
 
 /// Decodes a registration of the table.
-pub fn decode_registration(bytes: &[u8]) -> Result<Registration, UnreadableRecord> {
+pub fn decode_registration(bytes: &[u8]) -> Result<RegistryEntry, UnreadableRecord> {
     Ok(registration_from_disk(disk::Registration::decode(bytes)?))
 }
 

@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use unanimo_core::access::SerialNumber;
 use unanimo_core::table::{
-    AuditEntry, AuditId, Binding, CommandOutcome, DecisionRecord, Horizon, KeySlot, Registration, Revocation,
-    Settings,
+    AuditEntry, AuditId, Binding, CommandOutcome, DecisionRecord, Horizon, KeySlot, RegistryEntry,
+    Revocation, Settings,
 };
 use unanimo_core::{ParticipantId, TransactionId};
 
@@ -31,7 +31,7 @@ impl Replica {
     pub(crate) fn registration(
         &self,
         participant: &ParticipantId,
-    ) -> Result<Option<Arc<Registration>>, ReadTableError> {
+    ) -> Result<Option<Arc<RegistryEntry>>, ReadTableError> {
         self.shared.storage.registration(participant)
     }
 
@@ -45,12 +45,10 @@ impl Replica {
         self.shared.storage.settings()
     }
 
-    /// The revoked certificates.
     pub(crate) fn revoked(&self) -> BTreeMap<SerialNumber, Revocation> {
         self.shared.storage.lists().revoked()
     }
 
-    /// Whether the certificate with this serial number is revoked.
     pub(crate) fn is_revoked(&self, serial: &str) -> bool {
         self.shared.storage.lists().is_revoked(serial)
     }
@@ -62,7 +60,7 @@ impl Replica {
         Ok(blocking::run(self.shared.background, read).await??)
     }
 
-    /// The entries of the audit trail with this outcome.
+    /// The ids of the audit entries with this outcome.
     pub(crate) fn audited(&self, outcome: CommandOutcome) -> BTreeSet<AuditId> {
         self.shared.storage.lists().audited(outcome)
     }
@@ -100,7 +98,7 @@ impl Replica {
         &self,
         after: Option<&ParticipantId>,
         limit: usize,
-    ) -> Result<Vec<(ParticipantId, Registration)>, ReadTableError> {
+    ) -> Result<Vec<(ParticipantId, RegistryEntry)>, ReadTableError> {
         self.shared
             .storage
             .read(|table| layout::registrations(table, after, limit))

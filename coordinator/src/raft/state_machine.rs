@@ -14,7 +14,7 @@ use futures::{Stream, StreamExt as _};
 use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 use unanimo_core::mutants::{self, Mutant};
-use unanimo_core::table::{Change, Command, CommandResult, Registration, Setting, Settings};
+use unanimo_core::table::{Change, Command, CommandResult, RegistryEntry, Setting, Settings};
 use unanimo_core::{AbortReason, Decision, Members, ParticipantId};
 use unanimo_journal::DiskExecutor;
 use unanimo_proto::storage::decode_commands;
@@ -119,7 +119,7 @@ impl StateMachine {
     pub(super) fn registration(
         &self,
         participant: &ParticipantId,
-    ) -> Result<Option<Arc<Registration>>, ReadTableError> {
+    ) -> Result<Option<Arc<RegistryEntry>>, ReadTableError> {
         self.shared.registrations.get(&*self.shared.table, participant)
     }
 

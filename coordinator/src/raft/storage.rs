@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use openraft::{Config, LogIdOptionExt as _};
 use unanimo_core::ParticipantId;
-use unanimo_core::table::{Registration, Settings};
+use unanimo_core::table::{RegistryEntry, Settings};
 use unanimo_journal::{DiskExecutor, Writer};
 use unanimo_table::Table;
 
@@ -106,8 +106,8 @@ impl Storage {
                 ),
             });
         }
-        // A node saves the leader's vote before it accepts its entries. So if the saved vote has an earlier term than an applied entry, the
-        // log is a stale copy that lacks later votes.
+        // A node saves the leader's vote before it accepts that leader's entries. So if the saved vote has an earlier term than an applied
+        // entry, the log is a stale copy that lacks later votes.
         let reached = applied.max(self.snapshots.last_log_id());
         if let Some(reached) = reached {
             let (entry_term, vote_term) = (
@@ -180,7 +180,7 @@ impl Storage {
     pub(super) fn registration(
         &self,
         participant: &ParticipantId,
-    ) -> Result<Option<Arc<Registration>>, ReadTableError> {
+    ) -> Result<Option<Arc<RegistryEntry>>, ReadTableError> {
         let found = self.machine.registration(participant);
         found.inspect_err(|error| self.failure.report(error))
     }

@@ -29,7 +29,7 @@ pub fn known_decision<N: Node>(
     // the reads, and the transaction would look closed without a record.
     let horizon = table.horizon()?;
     if let Some(record) = table.record(transaction)? {
-        // The record is for another request under the id, but the lost cluster may have committed this one.
+        // The record is for another request under the id, but the lost cluster may have committed the inquirer's request.
         if !record.is_for(asked)
             && let Some(settings) = table.settings()?
             && settings.may_have_lost(transaction)
@@ -50,7 +50,7 @@ pub fn known_decision<N: Node>(
     Ok(Some(Decision::Abort(AbortReason::Presumed)))
 }
 
-/// Refuses a participant whose [data is lost](crate::table::Registration::of_lost). A copy of its data may still be in doubt about commits
+/// Refuses a participant whose [data is lost](crate::table::RegistryEntry::of_lost). A copy of its data may still be in doubt about commits
 /// that the cluster has forgotten. Without a record, the cluster would wrongly answer Abort.
 ///
 /// Call this after looking up the decisions. The cluster forgets such commits only after it has removed the participant, so if the lookup
@@ -93,7 +93,7 @@ pub fn inquire<N: Node>(
     check_age(transaction, horizon, node.future_tolerance(), || {
         node.majority_time()
     })?;
-    // A member need only have registered once. If it was removed since, it may have promised, and the other members need a decision.
+    // Accepts removed members too: one may have voted Yes before its removal, and the others need a decision.
     for participant in members {
         if node.table().witness(participant)?.is_none() {
             return Err(unknown(participant).into());

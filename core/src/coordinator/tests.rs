@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::*;
 use crate::table::{
-    Addresses, Binding, ClusterIdentity, Command, DecisionTable, Horizon, Level, Proposal, Registration,
+    Addresses, Binding, ClusterIdentity, Command, DecisionTable, Horizon, Level, Proposal, RegistryEntry,
     Setting, Witness,
 };
 use crate::{AbortReason, Decision, Generation, IdempotencyKey, Operation, Position, Request, RequestHash};
@@ -51,7 +51,7 @@ impl TestNode {
         for participant in members {
             node.table.apply(&Command::Register {
                 participant: participant.clone(),
-                registration: Registration {
+                registration: RegistryEntry {
                     addresses: Addresses::One("p:1".into()),
                     witness: witness(1),
                 },

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::{
-    AuditEntry, AuditId, Binding, DecisionRecord, Horizon, KeySlot, Registration, Revocation, Setting,
+    AuditEntry, AuditId, Binding, DecisionRecord, Horizon, KeySlot, RegistryEntry, Revocation, Setting,
     Settings, Witness,
 };
 use crate::access::SerialNumber;
@@ -62,7 +62,7 @@ pub enum Command {
         /// The name to register under.
         participant: ParticipantId,
         /// Its address, generation and journal position.
-        registration: Registration,
+        registration: RegistryEntry,
     },
     /// Advance the cluster time and the watermark.
     Advance(Horizon),
@@ -133,7 +133,7 @@ pub enum CommandResult {
     /// Not registered: the participant lacks records that it once had, or runs on a second copy of its data (R11).
     Outdated {
         /// The registration that the table keeps.
-        known: Registration,
+        known: RegistryEntry,
     },
     /// The settings after the command, if the cluster has any.
     Configured(Option<Settings>),
@@ -156,7 +156,7 @@ pub enum Change {
     /// The decision record of a transaction.
     Record(TransactionId, DecisionRecord),
     /// The registration of a participant.
-    Registration(ParticipantId, Registration),
+    Registration(ParticipantId, RegistryEntry),
     /// The witness of a registered participant.
     Witness(ParticipantId, Witness),
     /// New cluster time and watermark.

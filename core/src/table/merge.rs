@@ -48,7 +48,7 @@ mod tests {
     use std::collections::BTreeMap;
 
     use super::*;
-    use crate::table::{Addresses, DecisionTable, Proposal, Registration, Witness};
+    use crate::table::{Addresses, DecisionTable, Proposal, RegistryEntry, Witness};
     use crate::{
         Decision, Generation, Members, ParticipantId, Position, RequestHash, Timestamp, TransactionId,
     };
@@ -86,7 +86,7 @@ mod tests {
         for participant in members(&["a", "b"]) {
             table.apply(&Command::Register {
                 participant,
-                registration: Registration {
+                registration: RegistryEntry {
                     addresses: Addresses::One("h:1".to_owned()),
                     witness: witness(2, 1),
                 },

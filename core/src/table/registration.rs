@@ -12,12 +12,22 @@ const LAST: Witness = Witness {
     position: Position(u64::MAX),
 };
 
-/// The registration of a participant.
+/// The registration of a participant, as the decision table stores it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Registration {
+pub struct RegistryEntry {
     /// Where coordinators call the participant.
     pub addresses: Addresses,
     /// The last known generation and journal position.
+    pub witness: Witness,
+}
+
+/// The registration of a participant with a single process, as `Client::register` takes it. Its fields are part of the client's released
+/// interface.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Registration {
+    /// Where coordinators call the participant, as `host:port`.
+    pub address: String,
+    /// The participant's generation and journal position.
     pub witness: Witness,
 }
 
@@ -37,7 +47,7 @@ pub enum Addresses {
     Shared(BTreeSet<String>),
 }
 
-impl Registration {
+impl RegistryEntry {
     /// The final registration, which marks a participant's data as lost. It voids all earlier promises, and keeps any copy of the data from
     /// registering (R11). So the participant needs no decision, and a commit need not be kept for it (R7).
     pub fn of_lost() -> Self {
@@ -62,7 +72,7 @@ impl Addresses {
     /// Maximum number of processes that share one journal (R14).
     pub const LIMIT: usize = 64;
 
-    /// The level at which every node can apply these addresses. Leaders propose them only from that level on.
+    /// The lowest level that supports this variant. Leaders propose it only from that level on.
     pub fn level(&self) -> Level {
         match self {
             Self::None | Self::One(_) => Level::FIRST,
@@ -119,7 +129,7 @@ mod tests {
                 registration,
             })
         };
-        let start = |start, position| Registration {
+        let start = |start, position| RegistryEntry {
             addresses: Addresses::One("bank:7200".to_owned()),
             witness: Witness {
                 generation: Generation::of_start(start, 7),
@@ -131,7 +141,7 @@ mod tests {
         for _ in 0..2 {
             // The command is idempotent.
             assert_eq!(
-                register(&mut table, Registration::of_lost()),
+                register(&mut table, RegistryEntry::of_lost()),
                 CommandResult::Registered
             );
         }

@@ -2,7 +2,7 @@
 //!
 //! [`State`] contains the real state machines of `unanimo-core`, and a driver without time and IO. A sent message stays in flight, so it
 //! may be late, lost or duplicated. Records are durable only after a sync, and a crash loses any suffix of the unsynced records. Two nodes
-//! may believe that they lead.
+//! may act as leader at the same time.
 //!
 //! Violations that no single state shows, such as a duplicate effect, are recorded in [`rule::Facts`] by the step that causes them.
 
@@ -19,7 +19,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use stateright::{Model, Property};
-use unanimo_core::table::{ClusterIdentity, Command, Level, Registration, Setting, View as _, Witness};
+use unanimo_core::table::{ClusterIdentity, Command, Level, RegistryEntry, Setting, View as _, Witness};
 use unanimo_core::{Generation, Position, TransactionInput, TransactionPhase};
 
 use message::Envelope;
@@ -136,7 +136,7 @@ impl Protocol {
         for member in 0..MEMBERS as u8 {
             raft.table.apply(&Command::Register {
                 participant: self.names.participant(member).clone(),
-                registration: Registration {
+                registration: RegistryEntry {
                     addresses: new.addresses(self),
                     witness: Witness {
                         generation: Generation::of_start(1, 0),

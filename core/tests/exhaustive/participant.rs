@@ -6,7 +6,7 @@ use bytes::Bytes;
 use unanimo_core::participant::{
     Admission, JournalState, Recovery, Watermark, commit_witness, must_apply, vote_witness,
 };
-use unanimo_core::table::{Addresses, Command, Registration, Witness};
+use unanimo_core::table::{Addresses, Command, RegistryEntry, Witness};
 use unanimo_core::{
     AbortReason, Branch, BranchEffect, BranchEffects, BranchInput, BranchPhase, Decision, Finish, Generation,
     Position, PrepareRequest, Record, Resolution, TransactionId, Vote,
@@ -51,7 +51,6 @@ struct DeferredEffects {
     then: BranchEffects,
 }
 
-/// One participant.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Member {
     /// The durable records of the journal.
@@ -72,7 +71,6 @@ pub(crate) struct Member {
     /// The transactions with holds. In a `contended` scope there is at most one.
     pub(crate) holds: BTreeSet<u8>,
     pub(crate) work: BTreeSet<(u8, Work)>,
-    /// Whether the participant knows the watermark.
     pub(crate) knows_watermark: bool,
     pub(crate) generation: Generation,
     start_position: Position,
@@ -130,7 +128,7 @@ impl Member {
         branch.is_some_and(|branch| branch.in_doubt().is_some())
     }
 
-    /// Whether the watermark is durable here.
+    /// Whether the participant's disk has a Closed record.
     pub(crate) fn has_closed(&self) -> bool {
         let closed = |record: &Record| matches!(record, Record::Closed { .. });
         self.disk.iter().any(closed)
@@ -276,7 +274,7 @@ impl State {
                 model.tally.increment(StepKind::ExpiredToLeader);
                 Message::Expired
             }
-            Admission::Premature => unreachable!("all ids are of the same time"),
+            Admission::Premature => unreachable!("no id of the model is far ahead"),
         };
         self.member_mut(member).callers.remove(&transaction);
         self.member_mut(member).pending_deliveries.remove(&transaction);
@@ -360,7 +358,7 @@ impl State {
         }
     }
 
-    /// The records become durable, and the effects that waited for them follow.
+    /// Syncs the journal, and then executes the deferred effects.
     pub(crate) fn sync(&mut self, model: &Protocol, member: u8) {
         let changed = self.member_mut(member);
         let written = std::mem::take(&mut changed.tail);
@@ -478,7 +476,7 @@ impl State {
             false => from.start_position,
         };
         let generation = from.generation;
-        let registration = Registration {
+        let registration = RegistryEntry {
             addresses: from.addresses(model),
             witness: Witness { generation, position },
         };
@@ -492,12 +490,12 @@ impl State {
         );
     }
 
-    /// Handles the reply to a registration, and ignores it if it is for an earlier generation.
+    /// Handles the reply to a registration. Ignores replies for earlier generations.
     pub(crate) fn handle_registration_reply(
         &mut self,
         model: &Protocol,
         member: u8,
-        registration: &Registration,
+        registration: &RegistryEntry,
         confirmed: bool,
     ) {
         let Witness { generation, position } = registration.witness;
@@ -693,7 +691,7 @@ impl State {
                     }
                 }
                 BranchEffect::Inquire => {
-                    let node = node.expect("the timer names the node");
+                    let node = node.expect("an inquiry has a target node");
                     self.inquire(model, member, transaction, node);
                 }
                 BranchEffect::Refuse(_) => {
@@ -714,7 +712,7 @@ impl State {
         }
     }
 
-    /// Takes the pending calls of this node. A node runs one request of an id, so all of them are for the same request.
+    /// Takes the pending calls of this node. A node runs one request per id, so all these calls are for the same request.
     fn take_callers_of(&mut self, member: u8, transaction: u8, node: u8) -> Vec<(u8, u8)> {
         let changed = self.member_mut(member);
         let waiting = changed.callers.remove(&transaction).unwrap_or_default();
@@ -858,7 +856,7 @@ impl Member {
             state.apply(position, record);
         }
         self.start_position = state.registered_position(Position(self.disk.len() as u64));
-        // The random half differs in each generation, also after a start on an old copy.
+        // The random half differs in each generation, even after a start on an old copy.
         let random = before.0 as u32 + 1;
         self.generation = state.generation.next(random);
         self.disk.push(Record::Started {

@@ -47,6 +47,8 @@ const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 25] = [
     (
         "unanimo-testkit",
         &[
+            // The client is needed only by the test of the released API.
+            "unanimo-client",
             "unanimo-core",
             "unanimo-journal",
             "unanimo-participant",

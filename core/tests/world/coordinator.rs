@@ -1,4 +1,4 @@
-//! The coordinator's driver around [`Transaction`], at any node that believes that it leads.
+//! The coordinator's driver around [`Transaction`], at any node that believes that it is the leader.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use unanimo_core::coordinator::{
     recorded_answer,
 };
 use unanimo_core::table::{
-    Addresses, Command, CommandResult, DecisionRecord, DecisionTable, Registration, Witness,
+    Addresses, Command, CommandResult, DecisionRecord, DecisionTable, RegistryEntry, Witness,
 };
 use unanimo_core::{
     Decision, Limits, Members, Operation, ParticipantId, Request, RequestHash, Timestamp, Transaction,
@@ -189,7 +189,7 @@ impl World {
         let mut table = self.raft.table().clone();
         for participant in members {
             // If the participant has already registered, this registration is outdated and has no effect.
-            let registration = Registration {
+            let registration = RegistryEntry {
                 addresses: Addresses::One(participant.to_string()),
                 witness: Witness::default(),
             };
@@ -319,7 +319,7 @@ impl World {
         let witness = self.participant(&participant).start;
         let node_run = self.coordinator(node).node_run;
         let addresses = Addresses::One(address);
-        let registration = Registration { addresses, witness };
+        let registration = RegistryEntry { addresses, witness };
         self.propose(
             node_run,
             Command::Register {
@@ -363,7 +363,7 @@ impl World {
         }
     }
 
-    /// The table has applied a proposal, and its leader gets the result if it is still running.
+    /// Passes the result of an applied proposal to its proposer, unless that node has crashed since.
     pub(crate) fn receive_result(&mut self, by: NodeRun, command: &Command, applied: CommandResult) {
         let coordinator = self.coordinator(by.node);
         if !coordinator.up || coordinator.node_run != by {

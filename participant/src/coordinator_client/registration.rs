@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use unanimo_client::{CallError, Client};
-use unanimo_core::table::{Addresses, ClusterIdentity, Registration, Witness};
+use unanimo_core::table::{Addresses, ClusterIdentity, RegistryEntry, Witness};
 use unanimo_core::{Address, Generation, Position, TransactionId};
 use unanimo_proto::identity::IdentityHeader;
 use unanimo_proto::transport::Credentials;
@@ -40,7 +40,7 @@ pub(super) const WITHOUT_IDENTITY: &str = "this cluster has no identity, but the
 pub(super) struct Refusals(u32);
 
 impl Refusals {
-    /// Counts a failed registration, unless the error does not concern this process.
+    /// Counts a registration that was refused as outdated or malformed. Other errors do not concern this process.
     pub(super) fn count(&mut self, error: &CallError) {
         if let CallError::Refused {
             reason: ErrorReason::Outdated | ErrorReason::Malformed,
@@ -172,7 +172,8 @@ impl Registrar {
         }
     }
 
-    /// Handles the cluster's confirmation. It has to complete before the first prepare and the first acknowledgement of this generation.
+    /// Records the cluster's confirmation, and aborts unpromised transactions. Has to complete before the first prepare and the first
+    /// acknowledgement of this generation.
     async fn handle_confirmation(&self, identity: Option<ClusterIdentity>) {
         let recorded = self.store.record_registration(self.generation, identity).await;
         if let Err(reason) = recorded {
@@ -187,22 +188,22 @@ impl Registrar {
         }
     }
 
-    /// Stops the participant when the cluster has registered another process in its place, which runs from a copy of the data
-    /// folder. Coordinators do not call the replaced process, and its prepared branches do not count.
+    /// Stops the participant when the cluster has registered a replacement: another process that runs from a copy of the data folder.
+    /// Coordinators do not call the replaced process, and its prepared branches do not count.
     async fn watch_for_replacement(&self) {
-        let pause = self.options.retry_pause_max.saturating_mul(CHECK_INTERVAL_FACTOR);
+        let interval = self.options.retry_pause_max.saturating_mul(CHECK_INTERVAL_FACTOR);
         let address = self.options.address.parse::<Address>();
         let is_unspecified = address.is_ok_and(|address| address.is_unspecified());
-        let mut other_cluster_backoff = Backoff::new(INITIAL_BACKOFF, pause);
+        let mut other_cluster_backoff = Backoff::new(INITIAL_BACKOFF, interval);
         let mut ended_before = self.ended.end();
         loop {
             tokio::select! {
                 () = self.lifecycle.stopping() => return,
-                () = tokio::time::sleep(self.jitter.of(pause)) => {}
+                () = tokio::time::sleep(self.jitter.of(interval)) => {}
                 () = called_by_other_cluster(&self.lifecycle, &mut other_cluster_backoff, &self.jitter) => {}
             }
             // The leader of a cluster without an identity may register the caller's host in place of `0.0.0.0`, and then refuse a
-            // repeated registration as outdated, because its address differs.
+            // repeated registration as outdated, because the two addresses differ.
             if is_unspecified && self.identity.known().is_none() {
                 continue;
             }
@@ -233,7 +234,7 @@ impl Registrar {
                 }) if self.client.reaches_only_other_clusters() => {
                     return self.lifecycle.stop(StopReason::Refused { message });
                 }
-                // A certificate problem that blocks the participant's calls also blocks the nodes' calls to the participant.
+                // Stops, because a certificate problem that blocks the participant's calls also blocks the nodes' calls to the participant.
                 Err(CallError::Refused {
                     reason: ErrorReason::Malformed,
                     message,
@@ -262,7 +263,7 @@ impl Registrar {
     async fn register(&self, position: Position) -> Result<Option<ClusterIdentity>, CallError> {
         let registering = RegisterMessage {
             participant: self.options.name.clone(),
-            registration: Registration {
+            registration: RegistryEntry {
                 addresses: Addresses::One(self.options.address.clone()),
                 witness: Witness {
                     generation: self.generation,

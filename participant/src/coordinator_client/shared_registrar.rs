@@ -9,7 +9,7 @@ use tokio::time::{Instant, timeout};
 use unanimo_client::{CallError, Client};
 use unanimo_core::Generation;
 use unanimo_core::participant::Backoff;
-use unanimo_core::table::{Addresses, ClusterIdentity, Registration, Witness};
+use unanimo_core::table::{Addresses, ClusterIdentity, RegistryEntry, Witness};
 use unanimo_proto::identity::IdentityHeader;
 use unanimo_proto::transport::Credentials;
 use unanimo_proto::{ErrorReason, RegisterMessage};
@@ -75,10 +75,11 @@ impl SharedRegistrar {
     async fn keep_registered(&self) {
         let (mut registered, mut refusals) = (None, Refusals::default());
         let mut backoff = Backoff::new(INITIAL_BACKOFF, self.options.retry_pause_max);
-        let mut other_cluster_backoff = Backoff::new(INITIAL_BACKOFF, self.check_interval());
+        let initial_backoff = || Backoff::new(INITIAL_BACKOFF, self.check_interval());
+        let mut other_cluster = pin!(self.wait_for_other_cluster(initial_backoff()));
         let mut cluster = self.identity.known();
         loop {
-            let pause = match self.heartbeat_and_register(&mut registered, &mut refusals).await {
+            let delay = match self.heartbeat_and_register(&mut registered, &mut refusals).await {
                 HeartbeatOutcome::Registered => {
                     backoff.reset();
                     HEARTBEAT_INTERVAL
@@ -88,14 +89,24 @@ impl SharedRegistrar {
             };
             let known = self.identity.known();
             if known != cluster {
-                other_cluster_backoff.reset();
+                other_cluster.set(self.wait_for_other_cluster(initial_backoff()));
                 cluster = known;
             }
             tokio::select! {
-                () = self.with_heartbeats(tokio::time::sleep(pause)) => {}
-                () = called_by_other_cluster(&self.lifecycle, &mut other_cluster_backoff, &self.jitter) => registered = None,
+                () = self.with_heartbeats(tokio::time::sleep(delay)) => {}
+                next_backoff = other_cluster.as_mut() => {
+                    other_cluster.set(self.wait_for_other_cluster(next_backoff));
+                    registered = None;
+                }
             }
         }
+    }
+
+    /// Waits for a call from another cluster, and returns the backoff for the next one. Not cancel-safe: dropping the future during the
+    /// backoff loses the call.
+    async fn wait_for_other_cluster(&self, mut backoff: Backoff) -> Backoff {
+        called_by_other_cluster(&self.lifecycle, &mut backoff, &self.jitter).await;
+        backoff
     }
 
     /// Interval after which the process checks its registration again.
@@ -287,7 +298,7 @@ impl SharedRegistrar {
         let addresses = Addresses::Shared(state.addresses.iter().cloned().collect());
         let registering = RegisterMessage {
             participant: self.options.name.clone(),
-            registration: Registration { addresses, witness },
+            registration: RegistryEntry { addresses, witness },
         };
         register_once(&self.client, self.credentials.as_ref(), &registering).await
     }

@@ -83,7 +83,7 @@ pub fn encode_names<'a>(names: impl IntoIterator<Item = &'a str>) -> Bytes {
     MemberList { names }.encode_to_vec().into()
 }
 
-/// Decodes a `MemberList` field, which must have an entry and no duplicates.
+/// Decodes a `MemberList` field, which must be non-empty and free of duplicates.
 ///
 /// # Errors
 ///
@@ -103,7 +103,7 @@ pub(crate) fn decode_names(
             return Ok(members.clone());
         }
         let list = MemberList::decode(encoded.clone());
-        let list = list.map_err(|source| MalformedMessage::BadMemberList { field, source })?;
+        let list = list.map_err(|source| MalformedMessage::NoList { field, source })?;
         let members = names_from_wire(field, &list.names)?;
         // Other implementations may send the names in any order. Only our sorted encoding is cached, so that equal lists are always written
         // as the same bytes. The received bytes are not cached, because they are a slice that would keep the whole message in memory.
@@ -117,7 +117,7 @@ pub(crate) fn decode_names(
     })
 }
 
-/// Parses a list of members, which must have an entry and no duplicates.
+/// Parses a list of members, which must be non-empty and free of duplicates.
 pub fn members_from_wire(field: &'static str, names: &[String]) -> Result<Members, MalformedMessage> {
     non_empty(field, names_from_wire(field, names)?)
 }

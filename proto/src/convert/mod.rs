@@ -35,8 +35,8 @@ pub(crate) use participant_answers::{answers_from_wire, answers_to_wire};
 pub use participant_calls::{ParticipantCall, ParticipantMessage};
 pub(crate) use participant_calls::{calls_from_wire, calls_to_wire};
 pub use prepare::{PrepareMessage, PrepareVote};
-pub use register::RegisterMessage;
 pub(crate) use register::addresses_to_wire;
+pub use register::{RegisterMessage, Registering};
 pub(crate) use trace::{trace_from_wire, trace_to_wire};
 
 /// A call or an answer on a stream, with the number that pairs the two.
@@ -127,15 +127,15 @@ pub enum MalformedMessage {
     },
     /// A list of members cannot be decoded.
     #[error("field {field} is not a list of members: {source}")]
-    BadMemberList {
+    NoList {
         /// Name of the protobuf field.
         field: &'static str,
         /// Why its bytes cannot be decoded.
         source: prost::DecodeError,
     },
-    /// The reply is about another transaction than the call.
+    /// The reply and the call name different transactions.
     #[error("the reply is about transaction {about:?}, but the call was about {transaction}")]
-    WrongTransaction {
+    OfAnother {
         /// The transaction of the reply.
         about: String,
         /// The transaction of the call.
@@ -192,7 +192,7 @@ pub fn whole_milliseconds(timeout: std::time::Duration) -> u32 {
     u32::try_from(timeout.as_nanos().div_ceil(1_000_000)).unwrap_or(u32::MAX)
 }
 
-/// A watermark for the wire; the empty text stands for none.
+/// A watermark for the wire; the empty string stands for none.
 fn watermark_to_wire(watermark: Option<TransactionId>) -> String {
     watermark.map_or_else(String::new, String::from)
 }

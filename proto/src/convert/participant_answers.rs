@@ -219,7 +219,7 @@ impl ParticipantAnswer {
         reply: ParticipantReply,
     ) -> Result<Self, MalformedMessage> {
         if about.parse() != Ok(transaction) {
-            return Err(MalformedMessage::WrongTransaction { about, transaction });
+            return Err(MalformedMessage::OfAnother { about, transaction });
         }
         Ok(Self {
             cluster: cluster.parse()?,

@@ -1,6 +1,6 @@
 //! Registrations of participants, at one address or several.
 
-use unanimo_core::table::{Addresses, Registration, Witness};
+use unanimo_core::table::{Addresses, Registration, RegistryEntry, Witness};
 use unanimo_core::{Address, ClusterId, Generation, ParticipantId, Position};
 
 use super::{MalformedMessage, participant_from_wire};
@@ -15,7 +15,7 @@ pub struct RegisterMessage {
     /// The name to register under.
     pub participant: ParticipantId,
     /// The participant's addresses and its witness (generation and journal position).
-    pub registration: Registration,
+    pub registration: RegistryEntry,
 }
 
 impl RegisterMessage {
@@ -48,7 +48,52 @@ impl TryFrom<v1::RegisterRequest> for RegisterMessage {
         };
         Ok(Self {
             participant: participant_from_wire(&message.participant)?,
-            registration: Registration { addresses, witness },
+            registration: RegistryEntry { addresses, witness },
+        })
+    }
+}
+
+/// A [`RegisterMessage`] with a single address: the argument of `Client::register`. Its name and fields are part of the client's released
+/// interface.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Registering {
+    /// The name to register under.
+    pub participant: ParticipantId,
+    /// The participant's address and its witness.
+    pub registration: Registration,
+}
+
+impl Registering {
+    /// Converts the message for the wire.
+    pub fn to_wire(&self, cluster: &ClusterId) -> v1::RegisterRequest {
+        RegisterMessage::from(self).to_wire(cluster)
+    }
+}
+
+impl From<&Registering> for RegisterMessage {
+    fn from(message: &Registering) -> Self {
+        Self {
+            participant: message.participant.clone(),
+            registration: RegistryEntry {
+                addresses: Addresses::One(message.registration.address.clone()),
+                witness: message.registration.witness,
+            },
+        }
+    }
+}
+
+impl TryFrom<v1::RegisterRequest> for Registering {
+    type Error = MalformedMessage;
+
+    fn try_from(message: v1::RegisterRequest) -> Result<Self, MalformedMessage> {
+        let message = RegisterMessage::try_from(message)?;
+        let Addresses::One(address) = message.registration.addresses else {
+            return Err(MalformedMessage::Missing { field: "address" });
+        };
+        let witness = message.registration.witness;
+        Ok(Self {
+            participant: message.participant,
+            registration: Registration { address, witness },
         })
     }
 }

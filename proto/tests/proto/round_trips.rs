@@ -8,7 +8,7 @@ use prost::Message as _;
 use unanimo_core::access::SerialNumber;
 use unanimo_core::table::{
     Addresses, AuditEntry, Binding, ClusterIdentity, Command, DecisionRecord, Horizon, KeySlot, Level,
-    Proposal, Registration, Revocation, Setting, Witness,
+    Proposal, RegistryEntry, Revocation, Setting, Witness,
 };
 use unanimo_core::{
     AbortReason, Branch, ClientId, ClusterId, Decision, Finish, Generation, IdempotencyKey, Members,
@@ -25,7 +25,7 @@ use unanimo_proto::storage::{
 use unanimo_proto::{
     AbortMessage, CommitMessage, ErrorReason, Inquiry, InquiryAnswer, MalformedMessage, Outcome,
     ParticipantAnswer, ParticipantCall, ParticipantMessage, ParticipantReply, PrepareMessage, PrepareVote,
-    RegisterMessage, decode_members, encode_members, encode_names, v1,
+    RegisterMessage, Registering, decode_members, encode_members, encode_names, v1,
 };
 use unanimo_trace::TraceContext;
 
@@ -185,13 +185,13 @@ fn witness() -> impl Strategy<Value = Witness> {
     })
 }
 
-fn registration() -> impl Strategy<Value = Registration> {
+fn registration() -> impl Strategy<Value = RegistryEntry> {
     let address = || ("[a-z.]{1,20}", 1_u16..).prop_map(|(host, port)| format!("{host}:{port}"));
     let addresses = prop_oneof![
         address().prop_map(Addresses::One),
         prop::collection::btree_set(address(), 1..5).prop_map(Addresses::Shared),
     ];
-    (addresses, witness()).prop_map(|(addresses, witness)| Registration { addresses, witness })
+    (addresses, witness()).prop_map(|(addresses, witness)| RegistryEntry { addresses, witness })
 }
 
 fn command() -> impl Strategy<Value = Command> {
@@ -474,7 +474,7 @@ proptest! {
             };
             prop_assert_eq!(ParticipantAnswer::of_vote(wire.clone(), transaction).unwrap(), answer);
             let other = TransactionId::new(Timestamp::from_unix_ms(1), 7);
-            let about_another = matches!(ParticipantAnswer::of_vote(wire, other), Err(MalformedMessage::WrongTransaction { .. }));
+            let about_another = matches!(ParticipantAnswer::of_vote(wire, other), Err(MalformedMessage::OfAnother { .. }));
             prop_assert!(about_another);
         }
     }
@@ -529,7 +529,10 @@ proptest! {
         let inquiry = Inquiry { transaction, request_hash, members };
         prop_assert_eq!(Inquiry::from_wire(inquiry.clone().into(), &inquirer).unwrap(), inquiry);
         let registering = RegisterMessage { participant: inquirer, registration };
-        prop_assert_eq!(RegisterMessage::try_from(registering.to_wire(&cluster)).unwrap(), registering);
+        let wire = registering.to_wire(&cluster);
+        prop_assert_eq!(RegisterMessage::try_from(wire.clone()).unwrap(), registering);
+        let single = Registering::try_from(wire.clone()).map(|single| single.to_wire(&cluster));
+        prop_assert_eq!(single.ok(), wire.shared_addresses.is_empty().then_some(wire));
     }
 
     #[test]
@@ -585,7 +588,7 @@ fn a_list_of_members_is_a_protobuf_message_in_any_order() {
         assert_eq!(
             encode_members(&read),
             encode_names(["p1", "p2"]),
-            "written in one order"
+            "names are encoded in sorted order"
         );
     }
 }

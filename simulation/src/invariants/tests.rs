@@ -1,10 +1,10 @@
-//! Each invariant detects its violation in synthetic events, and accepts correct ones.
+//! Each invariant detects its violation in synthetic events, and accepts correct events.
 
 use std::rc::Rc;
 use std::time::Duration;
 
 use unanimo_core::table::{
-    Addresses, Command, CommandResult, DecisionRecord, Horizon, Proposal, Registration, Witness,
+    Addresses, Command, CommandResult, DecisionRecord, Horizon, Proposal, RegistryEntry, Witness,
 };
 use unanimo_core::{
     AbortReason, BranchInput, BranchPhase, Decision, Finish, Generation, Members, Prepared, RequestHash,
@@ -56,7 +56,7 @@ fn prepared() -> Prepared {
     }
 }
 
-/// A reply of a participant to `c1`.
+/// A participant's reply to `c1`.
 fn replied(reply: Reply) -> Message {
     Message::Replied {
         transaction: t(5),
@@ -66,7 +66,7 @@ fn replied(reply: Reply) -> Message {
     }
 }
 
-/// A message of `c1` to a branch.
+/// A message from `c1` to a branch.
 fn input(input: BranchInput) -> Message {
     Message::Input {
         transaction: t(5),
@@ -458,9 +458,9 @@ fn closing() {
     };
     let mut feed = Feed::decided(Decision::Commit);
     assert_eq!(feed.sees_vote(&Vote::Yes, true), None);
-    assert_eq!(feed.see(&forgotten), rule, "not closed");
+    assert_eq!(feed.see(&forgotten), rule, "forgotten before the id was closed");
     feed.close_below(t(6));
-    assert_eq!(feed.see(&forgotten), rule, "not on the disk of p1");
+    assert_eq!(feed.see(&forgotten), rule, "the commit is not durable at p1");
     let committed = unanimo_core::Record::Committed {
         transaction: t(5),
         request_hash: HASH,
@@ -476,7 +476,7 @@ fn closing() {
     assert_eq!(
         feed.apply(proposal(t(4), Decision::Commit), applied),
         rule,
-        "closed before"
+        "decided after the id was closed"
     );
     let closed = |below| Event::Closed { at: 0, below };
     assert_eq!(feed.see(&closed(t(6))), None);
@@ -646,7 +646,7 @@ fn identity() {
     feed.close_below(t(6));
     assert_eq!(feed.see(&registered), None);
     let mut feed = Feed::default();
-    let registration = Registration {
+    let registration = RegistryEntry {
         addresses: Addresses::One("p1:1".to_owned()),
         witness: Witness {
             generation: Generation::of_start(2, 0),
@@ -820,7 +820,7 @@ fn registered() {
             generation: Generation::of_start(1, 0),
             position: unanimo_core::Position(0),
         };
-        let registration = Registration {
+        let registration = RegistryEntry {
             addresses: Addresses::None,
             witness,
         };

@@ -1,7 +1,7 @@
 //! Power failures of nodes, at any step.
 
 use unanimo_core::Position;
-use unanimo_core::table::{Addresses, Registration};
+use unanimo_core::table::{Addresses, RegistryEntry};
 
 use super::{Clock, ScheduledEvent, World};
 use crate::counters::{FaultCounter, Sometimes};
@@ -106,7 +106,7 @@ impl World {
 
     /// The registration of a participant. If processes share its journal, each process has its own address. A process that continues its
     /// predecessor's generation writes a journal record for its new address, and so registers with a later position.
-    pub(crate) fn registration(&self, index: usize) -> Registration {
+    pub(crate) fn registration(&self, index: usize) -> RegistryEntry {
         let (me, node) = (Node::Participant(index as u8), &self.participants[index]);
         let mut witness = node.start;
         if node.is_unlisted {
@@ -116,7 +116,7 @@ impl World {
             0 => Addresses::One(format!("{me}:{}", node.disks.count)),
             _ => Addresses::Shared([format!("{me}:{}", self.incarnation(me).0)].into()),
         };
-        Registration { addresses, witness }
+        RegistryEntry { addresses, witness }
     }
 
     pub(super) fn start_node(&mut self, node: Node, incarnation: u32) {

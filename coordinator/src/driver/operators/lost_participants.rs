@@ -1,6 +1,6 @@
 //! Removes participants whose data is lost. An operator has applied their decisions by hand, so all these decisions count as acknowledged.
 
-use unanimo_core::table::{Command, Registration};
+use unanimo_core::table::{Command, RegistryEntry};
 use unanimo_core::{ParticipantId, TransactionId, coordinator};
 
 use crate::driver::{Driver, DriverError, SettingError};
@@ -20,7 +20,7 @@ impl Driver {
         let Some(known) = shared.registration(&participant)? else {
             return Err(DriverError::UnknownParticipant { participant }.into());
         };
-        // Any id will do, because a participant also answers about unknown transactions.
+        // Any id will do, because a participant replies even if it does not know the transaction.
         let any = TransactionId::new(shared.time.wall_clock(), 0);
         let participants = &shared.participants;
         let answers = participants.answers_at(&known.addresses, &participant, any).await;
@@ -33,7 +33,7 @@ impl Driver {
         }
         let command = Command::Register {
             participant: participant.clone(),
-            registration: Registration::of_lost(),
+            registration: RegistryEntry::of_lost(),
         };
         shared.propose(command).await?;
         shared.participants.remove(&participant);

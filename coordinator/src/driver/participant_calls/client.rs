@@ -38,7 +38,7 @@ pub(crate) struct Participants {
     pub(super) cluster: ClusterId,
     replica: Replica,
     connector: Arc<dyn Connector>,
-    /// Connections reconnect after errors. They are replaced after a timeout, if they lead to another service, and when the participant
+    /// Connections reconnect after errors. A connection is replaced when a call times out, another service answers, or the participant
     /// registers another address.
     connections: Mutex<Connections>,
     health: HealthRegistry,
@@ -82,7 +82,7 @@ impl Participants {
         self.health.of(participant)
     }
 
-    /// Marks participants as healthy some time after a missed vote, if they acknowledge decisions and miss no other vote. To be called
+    /// Marks participants as healthy once their last missed vote has expired, if they have since acknowledged a decision. To be called
     /// every second.
     pub(crate) fn expire_missed_votes(&self) {
         self.health.expire_missed_votes();
@@ -248,7 +248,7 @@ impl Participants {
         }
     }
 
-    /// An answer counts only if it is from the called participant and for this cluster.
+    /// Rejects an answer unless it is from the called participant and for this cluster.
     fn check_sender(
         &self,
         participant: &ParticipantId,
@@ -431,7 +431,7 @@ fn storage_failed(error: impl std::fmt::Display) -> Status {
 /// The reason to ignore a reply, if the error reports a malformed reply.
 fn malformed_reply_reason(error: &Status) -> Option<IgnoredReply> {
     Some(match error.source()?.downcast_ref::<MalformedMessage>()? {
-        MalformedMessage::WrongTransaction { .. } => IgnoredReply::WrongSender,
+        MalformedMessage::OfAnother { .. } => IgnoredReply::WrongSender,
         _ => IgnoredReply::Malformed,
     })
 }

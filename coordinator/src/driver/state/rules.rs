@@ -6,7 +6,7 @@ use std::time::Duration;
 use unanimo_core::access::SerialNumber;
 use unanimo_core::coordinator::{Freshness, Node, Refusal};
 use unanimo_core::table::{
-    AuditId, Binding, CommandOutcome, DecisionRecord, Horizon, KeySlot, Registration, Revocation, Settings,
+    AuditId, Binding, CommandOutcome, DecisionRecord, Horizon, KeySlot, RegistryEntry, Revocation, Settings,
     View, Witness,
 };
 use unanimo_core::{Limits, ParticipantId, Timestamp, TransactionId};
@@ -44,7 +44,7 @@ impl DriverState {
     /// Confirms that this node leads, and waits until it has applied all earlier entries.
     pub(in crate::driver) async fn confirm_leadership(&self) -> Result<Freshness, DriverError> {
         self.leader_term()?;
-        // Boxed, because the future of every submit would otherwise reserve memory for it.
+        // Boxed, because the future of every submit would otherwise reserve memory for the barrier's future.
         Box::pin(self.barrier()).await?;
         Ok(Freshness::Confirmed)
     }
@@ -57,7 +57,7 @@ impl View for Replica {
         self.record(transaction).map_err(DriverError::storage)
     }
 
-    fn registration(&self, participant: &ParticipantId) -> Result<Option<Registration>, DriverError> {
+    fn registration(&self, participant: &ParticipantId) -> Result<Option<RegistryEntry>, DriverError> {
         let known = self.registration(participant).map_err(DriverError::storage)?;
         Ok(known.map(|known| (*known).clone()))
     }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{FutureExt as _, TryFutureExt as _, future};
-use unanimo_core::table::{Command, CommandResult, DecisionRecord, Horizon, Proposal, Registration};
+use unanimo_core::table::{Command, CommandResult, DecisionRecord, Horizon, Proposal, RegistryEntry};
 use unanimo_core::{Members, ParticipantId, PromiseReports, TransactionId};
 
 use super::DriverState;
@@ -33,7 +33,7 @@ impl DriverState {
     pub(in crate::driver) fn registration(
         &self,
         participant: &ParticipantId,
-    ) -> Result<Option<Arc<Registration>>, DriverError> {
+    ) -> Result<Option<Arc<RegistryEntry>>, DriverError> {
         self.replica
             .registration(participant)
             .map_err(DriverError::storage)
@@ -69,8 +69,8 @@ impl DriverState {
         }
     }
 
-    /// Like [`decide`](Self::decide), but skips the check against a lost cluster's decision, because an operator is responsible for this
-    /// one.
+    /// Like [`decide`](Self::decide), but skips the check against a lost cluster's decision, because an operator is responsible for the
+    /// proposal.
     pub(in crate::driver) fn record_decision(
         &self,
         proposal: Proposal,
@@ -87,7 +87,7 @@ impl DriverState {
             }
             CommandResult::Superseded { participants } => Ok(ProposalOutcome::Superseded(participants)),
             CommandResult::Expired { watermark } => Ok(ProposalOutcome::Expired { watermark }),
-            other => unreachable!("a decision was proposed, the table applied {other:?}"),
+            other => unreachable!("unexpected result of a proposed decision: {other:?}"),
         })
     }
 }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use unanimo_core::access::SerialNumber;
 use unanimo_core::table::{
-    AuditId, Binding, Change, CommandOutcome, DecisionRecord, Horizon, KeySlot, Registration, Revocation,
+    AuditId, Binding, Change, CommandOutcome, DecisionRecord, Horizon, KeySlot, RegistryEntry, Revocation,
     Settings, View, Witness,
 };
 use unanimo_core::{ParticipantId, TransactionId};
@@ -40,7 +40,7 @@ pub(in crate::raft) struct IndexedBatch<'a> {
 
 /// A registration that was read or changed.
 struct SeenRegistration {
-    registration: Option<Registration>,
+    registration: Option<RegistryEntry>,
     changed: bool,
 }
 
@@ -141,7 +141,7 @@ impl<'a> IndexedBatch<'a> {
     fn read_registration<T>(
         &self,
         participant: &ParticipantId,
-        read: impl FnOnce(&Option<Registration>) -> T,
+        read: impl FnOnce(&Option<RegistryEntry>) -> T,
     ) -> Result<T, ReadTableError> {
         let mut registrations = self.registrations.borrow_mut();
         if let Some(seen) = registrations.get(participant) {
@@ -173,7 +173,7 @@ impl<'a> IndexedBatch<'a> {
     }
 
     /// The changes for the table, and the changed registrations for the cache.
-    pub(in crate::raft) fn into_batch(mut self) -> (Batch, Vec<(ParticipantId, Registration)>) {
+    pub(in crate::raft) fn into_batch(mut self) -> (Batch, Vec<(ParticipantId, RegistryEntry)>) {
         let mut changed = Vec::new();
         for (participant, seen) in self.registrations.into_inner() {
             if let (Some(registration), true) = (seen.registration, seen.changed) {
@@ -196,7 +196,7 @@ impl View for IndexedBatch<'_> {
         }
     }
 
-    fn registration(&self, participant: &ParticipantId) -> Result<Option<Registration>, ReadTableError> {
+    fn registration(&self, participant: &ParticipantId) -> Result<Option<RegistryEntry>, ReadTableError> {
         self.read_registration(participant, Option::clone)
     }
 

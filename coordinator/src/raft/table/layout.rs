@@ -11,7 +11,7 @@
 //! | `s` + outcome, time, number | entry of the audit trail |
 //! | `t` + transaction + slot | empty; index of the `k` keys by transaction |
 //! | `m/applied` | applied position of the log, written in one batch with the changes of the entries |
-//! | `m/installing` | exists while a snapshot replaces the contents; a node that starts with it repeats the installation |
+//! | `m/installing` | exists while a snapshot replaces the contents; a node that finds this key at startup repeats the installation |
 //!
 //! A slot is normally just the idempotency key. If another client used the same key first, the later client's slot is the key, a zero byte
 //! and that later client's name.
@@ -26,7 +26,7 @@ use thiserror::Error;
 use unanimo_core::access::SerialNumber;
 use unanimo_core::table::{
     AUDIT_TRAIL_LENGTH, Addresses, AuditEntry, AuditId, Binding, CommandOutcome, DecisionRecord, Horizon,
-    KeySlot, Registration, Revocation,
+    KeySlot, RegistryEntry, Revocation,
 };
 use unanimo_core::{ClientId, IdempotencyKey, ParticipantId, TransactionId};
 use unanimo_proto::MalformedMessage;
@@ -187,7 +187,7 @@ pub(in crate::raft) fn record(
 }
 
 /// Upper estimate of a registration's size in the table.
-pub(in crate::raft) fn registration_bytes(registration: &Registration) -> usize {
+pub(in crate::raft) fn registration_bytes(registration: &RegistryEntry) -> usize {
     match &registration.addresses {
         Addresses::None | Addresses::One(_) => SMALL_BYTES,
         Addresses::Shared(addresses) => SMALL_BYTES + addresses.len() * ADDRESS_BYTES,
@@ -197,7 +197,7 @@ pub(in crate::raft) fn registration_bytes(registration: &Registration) -> usize 
 pub(in crate::raft) fn registration(
     table: &dyn Table,
     participant: &ParticipantId,
-) -> Result<Option<Registration>, ReadTableError> {
+) -> Result<Option<RegistryEntry>, ReadTableError> {
     read(table, &registration_key(participant), decode_registration)
 }
 
@@ -206,7 +206,7 @@ pub(in crate::raft) fn registrations(
     table: &dyn Table,
     after: Option<&ParticipantId>,
     limit: usize,
-) -> Result<Vec<(ParticipantId, Registration)>, ReadTableError> {
+) -> Result<Vec<(ParticipantId, RegistryEntry)>, ReadTableError> {
     let mut from = match after {
         Some(after) => [registration_key(after).as_slice(), &[0]].concat(),
         None => REGISTRATIONS.0.to_vec(),
@@ -226,7 +226,6 @@ pub(in crate::raft) fn registrations(
     Ok(found)
 }
 
-/// The revoked certificates.
 pub(in crate::raft) fn revoked(
     table: &dyn Table,
 ) -> Result<BTreeMap<SerialNumber, Revocation>, ReadTableError> {

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use unanimo_core::ParticipantId;
-use unanimo_core::table::Registration;
+use unanimo_core::table::RegistryEntry;
 use unanimo_table::Table;
 
 use super::layout::{self, ReadTableError};
@@ -19,7 +19,7 @@ pub(in crate::raft) struct RegistrationCache {
 
 #[derive(Default)]
 struct CachedRegistrations {
-    registrations: BTreeMap<ParticipantId, Arc<Registration>>,
+    registrations: BTreeMap<ParticipantId, Arc<RegistryEntry>>,
     /// Counts updates, so that a read that raced with an update is not cached.
     version: u64,
 }
@@ -30,7 +30,7 @@ impl RegistrationCache {
         &self,
         table: &dyn Table,
         participant: &ParticipantId,
-    ) -> Result<Option<Arc<Registration>>, ReadTableError> {
+    ) -> Result<Option<Arc<RegistryEntry>>, ReadTableError> {
         let version = {
             let cached = self.read();
             if let Some(registration) = cached.registrations.get(participant) {
@@ -52,7 +52,7 @@ impl RegistrationCache {
     }
 
     /// Caches registrations that were just written to the table.
-    pub(in crate::raft) fn update(&self, registrations: Vec<(ParticipantId, Registration)>) {
+    pub(in crate::raft) fn update(&self, registrations: Vec<(ParticipantId, RegistryEntry)>) {
         if registrations.is_empty() {
             return;
         }
@@ -118,8 +118,8 @@ mod tests {
         }
     }
 
-    fn registration(position: u64) -> Registration {
-        Registration {
+    fn registration(position: u64) -> RegistryEntry {
+        RegistryEntry {
             addresses: Addresses::One("stock:7200".to_owned()),
             witness: Witness {
                 generation: Generation::of_start(1, 0),
@@ -128,7 +128,7 @@ mod tests {
         }
     }
 
-    fn put(table: &dyn Table, participant: &ParticipantId, registration: &Registration) {
+    fn put(table: &dyn Table, participant: &ParticipantId, registration: &RegistryEntry) {
         let mut batch = Batch::new();
         batch.put(
             layout::registration_key(participant),

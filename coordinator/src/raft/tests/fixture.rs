@@ -7,7 +7,7 @@ use std::sync::Arc;
 use openraft::EntryPayload;
 use openraft::storage::IOFlushed;
 use openraft::type_config::TypeConfigExt;
-use unanimo_core::table::{Addresses, Binding, Command, KeySlot, Proposal, Registration, Witness};
+use unanimo_core::table::{Addresses, Binding, Command, KeySlot, Proposal, RegistryEntry, Witness};
 use unanimo_core::{
     ClientId, ClusterId, Decision, Generation, IdempotencyKey, Members, ParticipantId, Position, RequestHash,
     Timestamp, TransactionId,
@@ -108,7 +108,7 @@ pub(super) fn register(number: u64, generation: u64, position: u64) -> Command {
     };
     Command::Register {
         participant: participant(number),
-        registration: Registration {
+        registration: RegistryEntry {
             addresses: Addresses::One(format!("10.0.0.{number}:{generation}")),
             witness,
         },
@@ -126,7 +126,6 @@ pub(super) fn entry(term: u64, index: u64, commands: &[Command]) -> Entry {
     }
 }
 
-/// A membership with these voters.
 pub(super) fn membership(term: u64, index: u64, voters: impl IntoIterator<Item = u64>) -> Entry {
     let voters: BTreeSet<u64> = voters.into_iter().collect();
     let membership = openraft::Membership::new_with_defaults(vec![voters], []);
@@ -189,7 +188,6 @@ pub(super) fn flushed() -> (
     (IOFlushed::signal(sender), answer)
 }
 
-/// A seeded random generator.
 pub(super) struct SeededRng(pub(super) u64);
 
 impl SeededRng {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use openraft::storage::RaftStateMachine as _;
 use unanimo_core::table::{
-    Addresses, AuditEntry, ClusterIdentity, Command, DecisionTable, Horizon, Level, Proposal, Registration,
+    Addresses, AuditEntry, ClusterIdentity, Command, DecisionTable, Horizon, Level, Proposal, RegistryEntry,
     Revocation, Setting, View as _, Witness,
 };
 use unanimo_core::{
@@ -290,7 +290,7 @@ fn the_size_of_an_entry_includes_the_registrations_it_changes() {
         generation: Generation::of_start(u32::MAX, 0),
         position: Position(u64::MAX),
     };
-    let registration = Registration {
+    let registration = RegistryEntry {
         addresses: Addresses::Shared(
             (10..74)
                 .map(|port| format!("{}:{port}", "a".repeat(253)))

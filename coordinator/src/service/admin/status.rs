@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime};
 use tonic::metadata::MetadataValue;
 use tonic::{Response, Status};
 use unanimo_core::ParticipantId;
-use unanimo_core::table::{Addresses, Level, Registration};
+use unanimo_core::table::{Addresses, Level, RegistryEntry};
 use unanimo_proto::MalformedMessage;
 use unanimo_proto::transport::{Clock, Credentials};
 use unanimo_proto::v1::{self, get_status_reply, participant_status::Health};
@@ -21,10 +21,10 @@ use crate::raft::{NodeStatus, Replica, Role};
 use crate::service::GrpcResult;
 use crate::version::{COMMIT, VERSION};
 
-/// Limit of the participants in one reply. With the longest names, addresses and errors they take 2.4 MiB of the 4 MiB that a
+/// Maximum participants in one reply. With the longest names, addresses and errors they take 2.4 MiB of the 4 MiB that a
 /// message may have.
 const PARTICIPANTS_PAGE: usize = 1000;
-/// Limit of the address bytes in one reply. Each address counts once, although for processes with a shared journal it may appear in three
+/// Maximum bytes of addresses in one reply. Each address counts once, although for processes with a shared journal it may appear in three
 /// fields. No single participant exceeds the limit.
 const ADDRESSES_PAGE_BYTES: usize = 512 * 1024;
 
@@ -152,7 +152,7 @@ impl StatusReporter {
         Ok((participants, more))
     }
 
-    fn participant(&self, name: &ParticipantId, known: Registration) -> v1::ParticipantStatus {
+    fn participant(&self, name: &ParticipantId, known: RegistryEntry) -> v1::ParticipantStatus {
         let health = self.driver.participant_health(name);
         let shared_addresses = match &known.addresses {
             Addresses::Shared(addresses) => addresses.iter().cloned().collect(),

@@ -82,7 +82,7 @@ impl DeadlineScenario {
     /// Registers `p1` with this generation.
     fn register(&mut self, generation: Generation) {
         let position = unanimo_core::Position(1);
-        let registration = Registration {
+        let registration = RegistryEntry {
             witness: Witness { generation, position },
             addresses: Addresses::One("p1:1".to_owned()),
         };

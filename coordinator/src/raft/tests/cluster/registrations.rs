@@ -3,7 +3,7 @@
 use std::pin::pin;
 
 use futures::poll;
-use unanimo_core::table::{Addresses, Registration, Witness};
+use unanimo_core::table::{Addresses, RegistryEntry, Witness};
 use unanimo_proto::RegisterMessage;
 
 use super::upgrade::{start_at_first_level, start_driver_with, stop};
@@ -13,7 +13,7 @@ use crate::driver::DriverError;
 fn register_message(participant: &str) -> RegisterMessage {
     RegisterMessage {
         participant: participant.parse().unwrap(),
-        registration: Registration {
+        registration: RegistryEntry {
             addresses: Addresses::One("127.0.0.1:9".to_owned()),
             witness: Witness::default(),
         },

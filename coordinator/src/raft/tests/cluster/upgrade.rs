@@ -9,7 +9,7 @@ use futures::poll;
 use openraft::{BasicNode, ChangeMembers};
 use tokio::time::{sleep, timeout};
 use unanimo_core::table::{
-    Addresses, ClusterIdentity, Command, Horizon, Level, Registration, Setting, Witness,
+    Addresses, ClusterIdentity, Command, Horizon, Level, RegistryEntry, Setting, Witness,
 };
 use unanimo_core::{AbortReason, Decision, Members, Timestamp, TransactionId};
 use unanimo_journal::SimulatedDisk;
@@ -25,7 +25,7 @@ use crate::node::RandomIds;
 use crate::raft::tests::fixture::{cluster_id, decide};
 use crate::raft::{MembershipError, NodeId, ProposeError, Replica};
 
-/// No node serves here.
+/// An address at which no node listens.
 const NOWHERE: &str = "127.0.0.1:1";
 
 /// A single node at the first level, as after an upgrade from an earlier version.
@@ -154,7 +154,10 @@ async fn a_node_added_while_the_level_rises_has_to_support_it() {
     let refused = adding.await.unwrap_err();
     assert!(matches!(refused, MembershipError::TooOld { .. }), "{refused}");
     let message = refused.to_string();
-    assert!(message.contains("n4 at 127.0.0.1:1 speaks level 0"), "{message}");
+    assert!(
+        message.contains("n4 at 127.0.0.1:1 supports up to level 0"),
+        "{message}"
+    );
     assert_eq!(replica.status().nodes.len(), 1, "nothing was changed");
     replica.shutdown().await;
 }
@@ -165,7 +168,7 @@ async fn a_participant_has_several_addresses_only_once_the_upgrade_is_finished()
     let driver = start_driver(&replica).await;
     let registering = RegisterMessage {
         participant: "orders".parse().unwrap(),
-        registration: Registration {
+        registration: RegistryEntry {
             addresses: Addresses::Shared(["a:1".to_owned(), "b:1".to_owned()].into()),
             witness: Witness::default(),
         },
