@@ -1,6 +1,6 @@
 //! State machine of a branch: the part of a transaction at one participant.
 //!
-//! | Phase | What it means | May it abort alone? |
+//! | Phase | What it means | May it abort unilaterally? |
 //! |---|---|---|
 //! | `Unknown` | nothing is known of the transaction | yes |
 //! | `Joining` | the resource manager works on an operation that the application sent | yes |
@@ -398,7 +398,7 @@ fn handle_recorded(phase: Phase) -> Transition {
             Phase::Finished(Finish::Committed { request_hash }),
             smallvec![BranchEffect::Acknowledge],
         ),
-        // The record completes late if an Abort arrived before the promise was durable. That Abort has already answered the pending
+        // `Recorded` arrives late if an Abort arrived before the promise was durable. That Abort has already answered the pending
         // Prepares with No.
         phase @ (Phase::Unknown
         | Phase::Joining { .. }

@@ -8,11 +8,11 @@
 //!   member has acknowledged. `Preparing → Deciding → Completing → Ended`.
 //! * [`table`] is the replicated decision table, a write-once register for each transaction: the first decision
 //!   applied wins, every later one gets the stored one back (R1).
-//! * [`coordinator`] has the rules of a node around its transactions: requests, idempotency keys, inquiries, cluster time.
+//! * [`coordinator`] has the node-wide rules of a coordinator: requests, idempotency keys, inquiries, cluster time.
 //! * [`Branch`] is the part of a transaction at one participant: `Unknown → Preparing → Promising → Prepared →
 //!   Committing → Recording → Finished`, or through `Aborting`. An interactive transaction starts with
 //!   `Joining → Joined` and continues with `Preparing`.
-//! * [`participant`] has the policies of a participant beside its branches.
+//! * [`participant`] has the participant-wide policies, which span branches.
 //! * [`access`] has the roles of callers, and the policy that says which role may make which call.
 //! * [`Record`] is a record of a participant's journal; [`participant::Recovery`] rebuilds branches from records.
 //!

@@ -73,7 +73,7 @@ pub const CHOICE: &str = "UNANIMO_MUTANT";
 /// The prefix of the warning that a program with planted bugs prints. No other program contains this text.
 pub const MARKER: &str = "unanimo was built with planted bugs";
 
-/// Enables the bug in this process. Later calls have no effect, and neither has any call without the feature `mutants`.
+/// Enables the bug in this process. Only the first call has an effect, and only with the feature `mutants`.
 pub fn plant(mutant: Mutant) {
     PLANTED.get_or_init(|| mutant);
 }

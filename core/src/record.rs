@@ -7,7 +7,7 @@ use crate::mutants::{self, Mutant};
 use crate::table::ClusterIdentity;
 use crate::{ClusterId, Generation, Members, Position, RequestHash, Timestamp, TransactionId};
 
-/// A promise on disk, with all data that is needed to keep it after a restart (R3, R6).
+/// A promise on disk, with all the data needed to honour it after a restart (R3, R6).
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Prepared {
     /// The cluster that owns the transaction.
@@ -16,7 +16,7 @@ pub struct Prepared {
     pub members: Members,
     /// Hash of the request.
     pub request_hash: RequestHash,
-    /// Opaque redo data, with which the resource manager commits or aborts, also after a restart.
+    /// Opaque redo data, with which the resource manager commits or aborts, even after a restart.
     pub redo: Bytes,
     /// End of the voting phase by this participant's clock. A promise outlasts this deadline (R3).
     pub deadline: Timestamp,

@@ -89,7 +89,7 @@ pub enum TransactionInput {
     Acknowledged {
         /// The sender of the acknowledgement.
         participant: ParticipantId,
-        /// The end of its journal at that time, if it reports it.
+        /// The end of the member's journal at that time, if reported.
         witness: Option<Witness>,
     },
 }
@@ -108,7 +108,7 @@ pub enum TransactionEffect {
     Decide(Proposal),
     /// Answer the initiator.
     Answer(Decision),
-    /// Answer the initiator that the id belongs to another request; its own request has no effect, now or later.
+    /// Report a mismatch: the id belongs to another request, and the initiator's request has no effect, now or later.
     AnswerMismatch {
         /// The hash of the request that owns the id.
         stored: RequestHash,
@@ -250,7 +250,7 @@ impl Transaction {
         &self.members
     }
 
-    /// The state that the inputs so far have led to.
+    /// The current phase.
     pub fn phase(&self) -> &TransactionPhase {
         &self.phase
     }
@@ -353,7 +353,7 @@ impl Transaction {
                 };
                 self.decide(Decision::Abort(reason), now)
             }
-            // The deadline bounds the voting phase only: a proposed decision may be recorded, and a recorded one is always
+            // The deadline bounds the voting phase only: a proposed decision may already be recorded, and a recorded one is always
             // delivered.
             TransactionPhase::Deciding { .. }
             | TransactionPhase::Completing { .. }
@@ -380,7 +380,7 @@ impl Transaction {
         let ended = TransactionPhase::Ended {
             decision: decision.clone(),
         };
-        // A placeholder, which is replaced below.
+        // `ended` is a placeholder, which is replaced below.
         let (tally, deadline) = match std::mem::replace(&mut self.phase, ended) {
             TransactionPhase::Preparing { tally, deadline } => (tally, deadline),
             phase => unreachable!("decide called outside the voting phase: {phase:?}"),

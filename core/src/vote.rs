@@ -42,7 +42,7 @@ impl fmt::Display for Vote {
 /// The result of the votes so far.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// A vote is missing, and there is no No.
+    /// A vote is missing, and no member has voted No.
     Pending,
     /// All members voted Yes or ReadOnly.
     Unanimous,
@@ -134,7 +134,7 @@ impl Tally {
         self.votes.iter().map(|(member, vote)| (member, vote.as_ref()))
     }
 
-    /// Whether a member has not voted.
+    /// Whether any member has yet to vote.
     pub fn is_incomplete(&self) -> bool {
         self.missing > 0
     }

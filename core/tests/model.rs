@@ -197,7 +197,7 @@ fn threads() -> usize {
     wanted.map_or_else(available, |text| text.parse().unwrap())
 }
 
-/// Bypasses the capture of the test's output, so that the figures also appear if the test passes.
+/// Bypasses the capture of the test's output, so that the figures appear even if the test passes.
 fn print_uncaptured(line: &str) {
     let mut out = std::io::stdout().lock();
     out.write_all(format!("{line}\n").as_bytes()).unwrap();

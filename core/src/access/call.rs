@@ -75,7 +75,7 @@ calls! {
     GetAuditTrail "/unanimo.v1.Admin/GetAuditTrail",
     /// The page that shows the cluster in a browser, and its data.
     Page "/page/",
-    /// Adds an operator's command that another node received to the audit trail.
+    /// Forwards an audit entry to the leader, from the node that received the operator's command.
     RecordCommand "/unanimo.v1.Admin/RecordCommand",
     /// The Raft messages between nodes.
     Raft "/unanimo.internal.v1.Raft/",

@@ -71,7 +71,7 @@ impl PrepareRequest {
 /// The answer of the resource manager to an operation, or to the request for its vote.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Resolution {
-    /// The resource manager has taken its holds, and can commit with this redo data, also after a restart.
+    /// The resource manager has taken its holds, and can commit with this redo data, even after a restart.
     Yes {
         /// Opaque; passed back with commit, abort and restore.
         redo: Bytes,
@@ -154,7 +154,7 @@ pub enum BranchEffect {
     /// Pass the operation to the resource manager and, if that takes holds, request its vote; continue with
     /// [`BranchInput::Resolved`].
     Prepare(Operation),
-    /// Pass the resource manager an operation of an interactive branch without holds so far; continue with [`BranchInput::Resolved`]. The
+    /// Pass the resource manager an operation of an interactive branch with no holds yet; continue with [`BranchInput::Resolved`]. The
     /// vote is requested later.
     Join(Operation),
     /// As `Join`, for a further operation of a transaction that has holds.

@@ -42,14 +42,14 @@ pub struct ClusterClock {
     term: u64,
     /// The monotonic time up to which elapsed time is already included in cluster time.
     counted_until: Duration,
-    /// The first time proposed in this term, if the cluster had none yet, and when it was proposed.
+    /// The initial cluster time that this leader proposed in this term, if any, and the monotonic time of the proposal.
     first: Option<(Timestamp, Duration)>,
     /// The upper median of a majority's clocks, and when it was read.
     majority: Option<(Timestamp, Duration)>,
 }
 
 impl ClusterClock {
-    /// Called when the node becomes the leader. Time that passed before is not counted.
+    /// Called when the node becomes the leader. Time that elapsed before `now` does not advance cluster time.
     pub fn become_leader(&mut self, term: u64, now: Duration) {
         if term != self.term {
             self.first = None;

@@ -144,7 +144,7 @@ pub enum AbortStep {
     ReadBarrier,
     /// Request the abort from the active transaction, and answer with its decision.
     AbortActive,
-    /// Propose this decision, and answer with the recorded one.
+    /// Propose this decision, and answer with the one that the table records, which may differ.
     Decide(Proposal),
 }
 
@@ -233,7 +233,7 @@ pub enum AbortVotingStep {
     Answer(Decision),
     /// Call [`abort_voting`] again after a read barrier.
     ReadBarrier,
-    /// Request the abort from the active transaction, and answer with its decision. If it has all votes, it ignores the request.
+    /// Request the abort from the active transaction, and answer with its decision. A transaction that has all votes ignores the request.
     AbortActive,
     /// Refuse: no leader runs the transaction, so the votes of its members decide it.
     NotActive,

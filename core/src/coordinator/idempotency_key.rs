@@ -62,8 +62,8 @@ pub fn bind_key<N: Node>(
     Ok(KeyStep::Bind { binding, starts })
 }
 
-/// The answer to a request whose key has this binding. None if the request matches the binding, and so gets the outcome of the bound
-/// transaction.
+/// The answer to a request whose key has this binding. None if the request matches the binding: the client then gets the outcome of the
+/// bound transaction.
 pub fn resolve_key<N: Node>(
     node: &N,
     binding: &Binding,

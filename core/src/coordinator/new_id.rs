@@ -22,7 +22,8 @@ impl ReplicationLag {
     /// reaches the latest one.
     pub fn receive(&mut self, leader_commit: u64, applied: u64, now: Duration) {
         self.apply(applied);
-        // A leader without a quorum repeats its last index. A leader with a quorum commits each step of cluster time.
+        // An index that is already applied proves nothing: a leader without a quorum repeats its last index, whereas a leader with a quorum
+        // commits each step of cluster time.
         if leader_commit > applied {
             self.target.get_or_insert((leader_commit, now));
         }
@@ -87,7 +88,7 @@ impl IdClocks {
     }
 
     fn window(&self) -> Duration {
-        // The watermark of a restored cluster lags by more than the window.
+        // Capped at the cluster's window, because the watermark of a restored cluster lags by more than that.
         let retained = self.horizon.time.since(self.horizon.watermark.timestamp());
         self.settings
             .map_or(retained, |settings| retained.min(settings.window))

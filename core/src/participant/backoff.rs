@@ -30,9 +30,9 @@ impl Backoff {
 
     /// The delay before the next retry.
     pub fn next_delay(&mut self) -> Duration {
-        let pause = self.next;
-        self.next = pause.saturating_mul(2).min(self.longest);
-        pause
+        let delay = self.next;
+        self.next = delay.saturating_mul(2).min(self.longest);
+        delay
     }
 
     /// Resets the backoff if the caller was idle for longer than the maximum delay. A retry would have been due by then, so the failed work

@@ -30,7 +30,7 @@ pub fn commit_witness(is_registered: bool, generation: Generation, durable: Posi
     })
 }
 
-/// The witness of a commit in a shared journal: the result of a later sync, if that ran in the generation in which the commit began.
+/// The witness of a commit in a shared journal: the result of a later sync, if that sync ran in the generation in which the commit began.
 ///
 /// None if the database server has changed in between. A promoted standby may still have the promise, so the commit has to be repeated.
 pub fn shared_commit_witness(began_in: Generation, synced: Witness) -> Option<Witness> {

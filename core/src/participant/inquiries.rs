@@ -67,7 +67,7 @@ impl InquirySchedule {
         self.branches.remove(&transaction);
     }
 
-    /// Resets the branch's backoff after refusals, because a coordinator is running the transaction.
+    /// Resets the backoff that refused inquiries have built up, because a coordinator is running the transaction.
     pub fn note_adopted(&mut self, transaction: TransactionId) {
         if let Some(pending) = self.branches.get_mut(&transaction) {
             pending.refusals = 0;
@@ -81,8 +81,8 @@ impl InquirySchedule {
             return false;
         };
         let first = self.inquiry_after.max(MIN_REFUSAL_BACKOFF);
-        let pause = first.saturating_mul(2_u32.saturating_pow(pending.refusals));
-        pending.due = now.saturating_add(pause.min(longest));
+        let delay = first.saturating_mul(2_u32.saturating_pow(pending.refusals));
+        pending.due = now.saturating_add(delay.min(longest));
         pending.refusals += 1;
         pending.refusals == 1
     }
@@ -92,11 +92,11 @@ impl InquirySchedule {
         self.branches.values().map(|pending| pending.due).min()
     }
 
-    /// Returns every branch that is due, and schedules its next inquiry after `pause`.
-    pub fn take_due(&mut self, now: Duration, pause: Duration) -> Vec<TransactionId> {
+    /// Returns every branch that is due, and schedules its next inquiry after `delay`.
+    pub fn take_due(&mut self, now: Duration, delay: Duration) -> Vec<TransactionId> {
         let due = self.branches.iter_mut().filter(|(_, pending)| pending.due <= now);
         due.map(|(transaction, pending)| {
-            pending.due = now.saturating_add(pause);
+            pending.due = now.saturating_add(delay);
             *transaction
         })
         .collect()
@@ -107,7 +107,7 @@ impl InquirySchedule {
         self.branches.keys().copied()
     }
 
-    /// Since when the oldest branch has been in doubt.
+    /// The earliest prepare time among the branches in doubt.
     pub fn oldest(&self) -> Option<Timestamp> {
         self.branches.values().map(|pending| pending.since).min()
     }
@@ -157,12 +157,12 @@ mod tests {
         let transaction = TransactionId::new(Timestamp::from_unix_ms(1), 0);
         let mut schedule = InquirySchedule::new(MS * 10);
         schedule.note_recovered(transaction, Timestamp::default(), Duration::ZERO);
-        for (pause, is_first) in [(100, true), (200, false), (400, false), (500, false)] {
+        for (delay, is_first) in [(100, true), (200, false), (400, false), (500, false)] {
             assert_eq!(
                 schedule.note_refused(transaction, Duration::ZERO, MS * 500),
                 is_first
             );
-            assert_eq!(schedule.next_due(), Some(MS * pause));
+            assert_eq!(schedule.next_due(), Some(MS * delay));
         }
         schedule.note_adopted(transaction);
         assert!(schedule.note_refused(transaction, Duration::ZERO, MS * 500));

@@ -47,7 +47,8 @@ impl JournalState {
                 below,
                 ..
             } => {
-                // Generation and identity are new only at the start of a truncated journal. Elsewhere they repeat earlier records.
+                // The generation and identity in a Closed record repeat earlier records, so they matter only at the start of a truncated
+                // journal.
                 if self.generation == Generation::default() {
                     self.identity = *identity;
                 }

@@ -137,7 +137,7 @@ impl RetentionIndex {
 
     fn merge_smallest(&mut self) {
         let ends_of_both = |at: &usize| self.ends[*at].count.saturating_add(self.ends[*at + 1].count);
-        // The last extent is still growing.
+        // Excludes the last extent, which is still growing.
         let shortest = (0..self.ends.len().saturating_sub(2)).min_by_key(ends_of_both);
         if let Some(at) = shortest
             && let Some(later) = self.ends.remove(at + 1)

@@ -44,7 +44,7 @@ enum Age {
 }
 
 impl Watermark {
-    /// A watermark, if there is one.
+    /// A watermark that closes the transactions below this id; `None` closes nothing.
     pub const fn new(below: Option<TransactionId>) -> Self {
         Self(below)
     }

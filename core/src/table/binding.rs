@@ -33,7 +33,7 @@ pub(crate) fn look_up<V: View>(view: &V, key: &IdempotencyKey, asked: &Binding) 
     let Some(client) = &asked.owner else {
         return look_in_all(view, shared, asked);
     };
-    // Look in the client's own slot first: since that slot was filled, the shared slot may have been released and taken by another client.
+    // Look in the client's own slot first: after that slot was filled, the shared slot may have been released and taken by another client.
     let own = match look_in(view, KeySlot::of(key, client))? {
         bound @ Lookup::Bound(_) => return Ok(bound),
         free @ Lookup::Free { .. } => free,
@@ -110,7 +110,7 @@ pub(super) fn bind<V: View>(
         Lookup::Bound(known) => return Ok((Vec::new(), CommandResult::Bound(known))),
         Lookup::Free { slot, former } => (slot, former),
     };
-    // The check also keeps a replayed log entry from binding a released key again.
+    // A closed transaction cannot take a key. This also keeps a replayed log entry from binding a released key again.
     let horizon = view.horizon()?;
     if horizon.has_closed(binding.transaction) {
         let watermark = horizon.watermark;

@@ -5,8 +5,8 @@ use std::str::FromStr;
 
 use thiserror::Error;
 
-/// Identity of a cluster: 128 random bits, drawn when it forms. A cluster whose nodes all lost their data forms anew under its old
-/// name, with another identity.
+/// Identity of a cluster: 128 random bits, drawn when it forms. A cluster whose nodes all lost their data forms anew under its old name,
+/// with a new identity.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ClusterIdentity(u128);
 
@@ -72,7 +72,7 @@ impl Predecessors {
         self.0.into_iter().flatten()
     }
 
-    /// Whether the cluster replaces no lost one.
+    /// Whether the cluster has no lost predecessor.
     pub fn is_empty(self) -> bool {
         self.iter().next().is_none()
     }

@@ -6,11 +6,11 @@ use std::time::Duration;
 use crate::Timestamp;
 use crate::access::SerialNumber;
 
-/// Limit of revoked certificates that have not expired. Each node reads the list every second.
+/// Maximum number of revoked certificates that have not expired. Each node reads the list every second.
 pub const MAX_REVOKED: usize = 1000;
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
-/// The longest validity of a certificate that `unanimo cert` makes.
+/// The longest validity of a certificate that `unanimo cert` issues.
 const MAX_VALIDITY: Duration = DAY.saturating_mul(3650);
 
 /// An entry of the revocation list.
@@ -18,7 +18,7 @@ const MAX_VALIDITY: Duration = DAY.saturating_mul(3650);
 pub struct Revocation {
     /// The cluster time at which the table drops the entry. It is later than the certificate's expiry: see [`revoked_until`].
     pub expires: Timestamp,
-    /// The certificate of the operator who revoked it. None without TLS, and below [`Level::OWNERSHIP`](super::Level::OWNERSHIP).
+    /// The certificate of the revoking operator. None without TLS, and below [`Level::OWNERSHIP`](super::Level::OWNERSHIP).
     pub by: Option<SerialNumber>,
 }
 

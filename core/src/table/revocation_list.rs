@@ -24,7 +24,7 @@ pub(super) fn revoke<V: View>(
     let mut by = None;
     if has_reached(view, Level::OWNERSHIP)? {
         by.clone_from(&revocation.by);
-        // Checked again, because the leader may have several revocations in flight.
+        // Repeats the leader's quota check, because several revocations may be in flight.
         if known.is_none() && !may_revoke(&revoked, by.as_ref()) {
             let revoked = revoked.len();
             return Ok((Vec::new(), CommandResult::TooManyRevoked { revoked }));

@@ -113,7 +113,7 @@ impl Settings {
         }
     }
 
-    /// Whether a participant of the cluster with this identity may register.
+    /// Whether a participant may register if `known` is the identity of the cluster that it belongs to.
     pub fn admits(&self, known: ClusterIdentity) -> bool {
         known == self.identity || self.predecessors.iter().any(|lost| lost == known)
     }

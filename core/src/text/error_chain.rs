@@ -1,4 +1,4 @@
-//! Errors as text with every cause, because the outermost error of a library is often only "db error".
+//! Formats errors with their chain of causes, because the outermost error of a library is often only "db error".
 
 use std::error::Error;
 

@@ -1,4 +1,4 @@
-//! Texts at the edge of a process: addresses, secrets, PEM files, error chains, and output to a terminal.
+//! Parsing and formatting of text: addresses, secrets, PEM files, error chains, and output to a terminal.
 
 pub(crate) mod address;
 pub(crate) mod error_chain;

@@ -1,4 +1,4 @@
-//! Escaping of untrusted texts for a terminal, where they could forge lines and hide others.
+//! Escapes untrusted text, which could otherwise forge or hide lines on a terminal.
 
 /// Whether a terminal may interpret the character instead of showing it: control characters, line separators, and bidirectional formatting
 /// characters.

@@ -14,7 +14,7 @@ use crate::{Operation, ParticipantId};
 pub struct RequestHash([u8; 32]);
 
 impl RequestHash {
-    /// Placeholder for an unknown request. An abort is recorded with it if it was requested while no leader ran the transaction. See
+    /// Placeholder for an unknown request. An abort has this hash if it was requested while no leader was running the transaction. See
     /// [`DecisionRecord::is_for`](crate::table::DecisionRecord::is_for).
     pub const NONE: Self = Self([0; 32]);
 

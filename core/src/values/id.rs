@@ -31,7 +31,7 @@ const DIGIT_VALUES: [u8; 256] = {
 };
 const NO_DIGIT: u8 = 0xff;
 
-/// A globally unique transaction id: a version 7 UUID, which the initiator creates and keeps over every retry (R12).
+/// A globally unique transaction id: a version 7 UUID, which the initiator creates and keeps across retries (R12).
 ///
 /// Ids are ordered by their timestamp, so that all ids below a watermark can be closed together (R7).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -97,7 +97,7 @@ impl fmt::Display for TransactionId {
 }
 
 impl From<TransactionId> for String {
-    /// As `to_string`, for messages.
+    /// The same text as `to_string`, but without the cost of a formatter, because every message contains an id.
     fn from(id: TransactionId) -> Self {
         id.with_text(str::to_owned)
     }
@@ -119,7 +119,7 @@ impl FromStr for TransactionId {
         let text: &[u8; UUID_BYTES] = text.as_bytes().try_into().map_err(|_| malformed())?;
         let (mut bits, mut wrong) = (0, DASHES.iter().any(|dash| text[*dash] != b'-'));
         for group in GROUPS {
-            // 64-bit arithmetic is faster, and the longest group fits. Every message contains an id.
+            // Hot path: parses each group as a `u64`, which holds the longest group and is faster than `u128`.
             let bits_of_group = 4 * group.len();
             let value = text[group].iter().fold(0_u64, |value, byte| {
                 let digit = DIGIT_VALUES[usize::from(*byte)];
@@ -178,7 +178,7 @@ macro_rules! name {
 }
 
 name!(
-    /// The name of a participant, unique in its cluster. A service keeps it over restarts and moves.
+    /// The name of a participant, unique in its cluster. A service keeps it across restarts and moves.
     ParticipantId,
     "participant"
 );

@@ -13,7 +13,7 @@ const INLINE: usize = 16;
 pub(crate) struct Name {
     /// The prefix, padded with zero bytes. The padding is unambiguous, because no name contains a zero byte.
     prefix: [u8; INLINE],
-    /// The whole name, if the prefix is only a part of it. A thin pointer, so that maps of names stay small.
+    /// The whole name, if it is longer than the prefix. A thin pointer, so that maps of names stay small.
     whole: Option<Arc<Box<str>>>,
 }
 

@@ -1,4 +1,4 @@
-//! Reasons of a No that come from the protocol and not from a resource manager.
+//! Reasons for a No that come from the protocol and not from a resource manager.
 
 pub(crate) const ABORTED: &str = "the transaction is aborted";
 pub(crate) const NEVER_SAW: &str = "this participant never saw its operation";

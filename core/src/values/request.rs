@@ -17,7 +17,6 @@ pub struct Limits {
 }
 
 impl Limits {
-    /// Checks the number of members of a transaction.
     pub(crate) fn check_members(self, count: usize) -> Result<(), RequestError> {
         let limit = self.members;
         if count > limit {

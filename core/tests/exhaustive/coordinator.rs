@@ -34,7 +34,7 @@ pub(crate) struct RunningTransaction {
 /// One node. Its whole state is volatile.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Node {
-    /// Whether the node believes that it leads.
+    /// Whether the node believes that it is the leader.
     pub(crate) leads: bool,
     pub(crate) running: BTreeMap<u8, RunningTransaction>,
 }
@@ -126,7 +126,7 @@ impl State {
                 Some(_) => {}
                 None => self.start(model, node, asked.start(DEADLINE), model.members_of(request)),
             },
-            Ok(CommitStep::ReadBarrier) => unreachable!("everything is applied"),
+            Ok(CommitStep::ReadBarrier) => unreachable!("the model's nodes have applied every entry"),
             Err(refusal) => self.answer(model, transaction, request, Err(refusal)),
         }
     }
@@ -156,7 +156,7 @@ impl State {
         }
     }
 
-    /// Checks that the table has the outcome that is sent (R2).
+    /// Checks that a sent outcome matches the recorded decision (R2).
     fn check_outcome_sent(&mut self, model: &Protocol, transaction: u8, request: u8, commit: bool) {
         match self.commits(model, transaction, request) {
             Some(decided) if decided == commit => {}
@@ -256,7 +256,7 @@ impl State {
         let step = coordinator::inquire(&self.rules(model, node), id, hash, &names, Freshness::Confirmed);
         let commit = match step {
             Ok(InquiryStep::Answer(decision)) => decision.is_commit(),
-            // A promise always names its members.
+            // A promise lacks its member list only with the planted bug M3.
             Ok(InquiryStep::Adopt) if members != 0 => {
                 let adopted = Transaction::adopted(id, hash, names, DEADLINE);
                 return self.start(model, node, adopted, 0);

@@ -21,7 +21,7 @@ pub(crate) enum Rule {
 /// Facts about the path to a state that the state does not show.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Facts {
-    /// The first applied decision of each transaction, also once it is forgotten.
+    /// The first applied decision of each transaction, even after the table has forgotten it.
     pub(crate) decided: BTreeMap<u8, Outcome>,
     /// The violations on the path.
     pub(crate) broken: BTreeMap<Rule, &'static str>,

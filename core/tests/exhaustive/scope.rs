@@ -2,7 +2,6 @@
 
 use super::message::MemberVote;
 
-/// Changes of the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum LeaderChange {
     /// The leader does not change.

@@ -1,4 +1,4 @@
-//! No message violates the protocol while every node keeps the rules, whatever the network does.
+//! No message violates the protocol while every node follows the rules, whatever the network does.
 
 use super::{History, Invariant};
 use crate::world::Event;

@@ -61,7 +61,10 @@ impl Invariant for Takeover {
                     Decision::Abort(AbortReason::Presumed) => false,
                 };
                 if !caused {
-                    return Err(format!("no event explains {}", record.decision));
+                    return Err(format!(
+                        "decision recorded without a valid cause: {}",
+                        record.decision
+                    ));
                 }
             }
             _ => {}

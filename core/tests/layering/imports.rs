@@ -64,7 +64,6 @@ fn module_of(file: &str) -> Path {
     names
 }
 
-/// The imports of a module.
 #[derive(Default)]
 struct ModuleImports {
     paths: BTreeSet<Path>,
@@ -117,7 +116,7 @@ struct Reader<'a> {
 }
 
 impl Reader<'_> {
-    /// The path from the root of the crate, if it leads into the crate.
+    /// Converts `path` to one that starts at the crate root; `None` for an external path.
     fn absolute(&self, path: &[String]) -> Option<Path> {
         let (first, rest) = path.split_first()?;
         let mut absolute = match first.as_str() {

@@ -82,10 +82,10 @@ impl Run<'_> {
     fn unfinished(&self) -> Option<String> {
         for (at, participant) in self.world.participants() {
             if participant.state != ParticipantState::Serving {
-                return Some(format!("{at} does not serve"));
+                return Some(format!("{at} is not serving"));
             }
             if let Some(id) = participant.resource.holds().first() {
-                return Some(format!("{at} holds something for {}", transaction_name(*id)));
+                return Some(format!("{at} still has holds for {}", transaction_name(*id)));
             }
             for (id, entry) in &participant.branches {
                 let phase = entry.branch.phase();

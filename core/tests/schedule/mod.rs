@@ -118,7 +118,6 @@ pub(crate) struct FailedRun {
     pub(crate) what: String,
     /// The actions, as a script that replays the run.
     pub(crate) script: Vec<String>,
-    /// The events.
     pub(crate) events: Vec<String>,
 }
 
@@ -164,7 +163,7 @@ impl Run<'_> {
         self.heal()
     }
 
-    /// Does the action if it is possible, and checks the rules.
+    /// Performs the action if it is possible, and checks the rules.
     fn perform(&mut self, action: &Action) -> Result<(), String> {
         if self.world.perform(action).is_ok() {
             self.script.push(action.to_string());
@@ -292,7 +291,7 @@ impl Run<'_> {
         )
     }
 
-    /// Fires the in-doubt timer of a branch. None if the participant does not serve, or does not know the branch.
+    /// Fires the in-doubt timer of a branch. None if the participant is not serving, or does not know the branch.
     fn ask(&self, which: u8, transaction: u8, node: u8) -> Option<Action> {
         let number = self.participant(which);
         let at = self.world.participant(&participant(number));
@@ -314,7 +313,7 @@ impl Run<'_> {
             .collect()
     }
 
-    /// The candidates for a loss: for half of the values of `which` the proposals of crashed leaders, otherwise the messages in flight.
+    /// The steps that may be lost: either the proposals of crashed leaders (half of the values of `which`) or the messages in flight.
     fn losable(&self, which: u16) -> Vec<String> {
         let (messages, proposals) = (self.messages(), self.world.orphaned_proposals());
         if messages.is_empty() || (which >= u16::MAX / 2 && !proposals.is_empty()) {

@@ -48,7 +48,7 @@ pub(crate) enum Action {
     Read { node: usize, transaction: u64 },
     /// `take-over c1`: resume the decided transactions that have not ended.
     TakeOver { node: usize },
-    /// `ask p1 t1 c1`: the in-doubt timer of the branch fires, and it inquires at that node.
+    /// `ask p1 t1 c1`: the in-doubt timer of the branch fires, and the branch sends an inquiry to that node.
     Ask {
         participant: usize,
         transaction: u64,

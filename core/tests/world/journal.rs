@@ -48,7 +48,6 @@ impl Journal {
         self.durable = self.records.len();
     }
 
-    /// The end of the journal.
     pub(crate) fn end(&self) -> Position {
         Position(self.records.len() as u64)
     }

@@ -8,7 +8,6 @@ use super::World;
 use super::coordinator::Rules;
 use super::names::transaction_name;
 
-/// A request under a key.
 #[derive(Clone, Debug)]
 pub(crate) struct KeyedRequest {
     pub(crate) key: IdempotencyKey,

@@ -68,7 +68,6 @@ struct DeferredEffects {
     then: BranchEffects,
 }
 
-/// One participant.
 #[derive(Clone, Debug)]
 pub(crate) struct Participant {
     pub(crate) state: ParticipantState,
@@ -207,7 +206,7 @@ impl World {
         self.step_branch(at, id, input, None, None);
     }
 
-    /// The records become durable, and the effects that waited for them follow.
+    /// Syncs the journal, and then executes the deferred effects.
     pub(crate) fn sync(&mut self, at: &ParticipantId) {
         let records = self.participant_mut(at).journal.sync();
         self.record_event(Event::Synced {
