@@ -15,13 +15,13 @@ pub enum OpenError {
     Options {
         /// The name of the journal.
         journal: &'static str,
-        /// The contradiction, with the numbers.
+        /// The violated constraint, with the offending values.
         reason: String,
     },
     /// An operation on the disk failed.
     #[error(transparent)]
     Disk(#[from] JournalFailure),
-    /// A file has the extension of a segment, but is not one of this journal.
+    /// A file has the extension of a segment, but does not belong to this journal.
     #[error(
         "{file} is not a segment of the {journal}: the directory must hold the segments of one journal only. \
          Move the file away if it does not belong here."
@@ -82,7 +82,7 @@ pub enum OpenError {
     /// The replay hint belongs to another journal, or is stale because records after its landmark were released. Nothing was changed. The
     /// journal itself may be intact: open it again without the hint.
     #[error(
-        "the replay hint does not fit the {journal}: its landmark, record {sequence}, is missing or different, or later \
+        "the replay hint does not match the {journal}: its landmark, record {sequence}, is missing or different, or later \
          records were released"
     )]
     Unfamiliar {
@@ -118,7 +118,7 @@ pub enum AppendError {
         max: usize,
     },
     /// The queue of the writer is full. The record is not in the journal; a later retry may succeed.
-    #[error("the {journal} has {queued} bytes waiting to be written, and its limit is {max}")]
+    #[error("the write queue of the {journal} is full: {queued} bytes are queued, and the limit is {max}")]
     Full {
         /// The name of the journal.
         journal: &'static str,
@@ -168,7 +168,7 @@ pub enum ReadError {
         /// The position that the next append will get.
         next: Sequence,
     },
-    /// The record was released by its owner.
+    /// The journal's owner has released the record.
     #[error("record {sequence} of the {journal} was released; the first retained record is {first}")]
     Released {
         /// The name of the journal.

@@ -36,7 +36,7 @@ impl JournalFailure {
         self.operation
     }
 
-    /// The name of the file on which it failed.
+    /// The name of the file on which the operation failed.
     pub fn file(&self) -> &str {
         &self.file
     }

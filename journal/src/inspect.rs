@@ -14,7 +14,10 @@ use crate::sequence::Sequence;
 
 const PREVIEW_BYTES: usize = 16;
 
-/// The content of a journal's directory, and whether the journal could be opened.
+/// How many times a journal is read before damage is reported.
+const ATTEMPTS: usize = 3;
+
+/// The content of a journal's directory, and whether recovery would accept it.
 ///
 /// `Display` prints one line for each frame.
 #[derive(Clone, Debug)]
@@ -131,7 +134,22 @@ pub enum Ending {
 }
 
 /// Reads the directory of a journal in any state, and changes nothing.
+///
+/// The reads are not atomic, so a concurrent writer can make records or segments seem missing. A journal that seems damaged is read up to
+/// three times, but only a report on a journal that is not in use is conclusive.
 pub fn inspect(disk: &dyn Disk) -> io::Result<Inspection> {
+    for _ in 1..ATTEMPTS {
+        match inspect_once(disk) {
+            Ok(found) if matches!(found.ending, Ending::Damaged { .. } | Ending::Headless) => {}
+            Ok(found) if !found.problems.is_empty() => {}
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            result => return result,
+        }
+    }
+    inspect_once(disk)
+}
+
+fn inspect_once(disk: &dyn Disk) -> io::Result<Inspection> {
     let mut files = disk.list()?;
     files.sort_unstable();
     let names = FileNames::guess(&files);

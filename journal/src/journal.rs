@@ -37,7 +37,6 @@ impl Drop for CloseOnDrop {
     }
 }
 
-/// The location of a record.
 enum RecordSource {
     Queued(Bytes),
     OnDisk(Segment, Extent),
@@ -108,7 +107,7 @@ impl Journal {
         AppendError,
     > {
         let (sender, receiver) = oneshot::channel();
-        // The send fails only if the future was dropped, which is harmless.
+        // The send fails only if the caller has dropped the future and needs no result.
         let sequence = self.append(payload, move |result| drop(sender.send(result)))?;
         let shared = Arc::clone(&self.shared);
         // A closed channel means that the callback was never called, which happens only if the writer has panicked.
@@ -117,8 +116,8 @@ impl Journal {
     }
 
     /// Atomically truncates the journal after position `after`, and appends `payload`. After this call the truncated records cannot be
-    /// read. Positions are never reused: the new record has a higher position than the truncated records. In other respects it behaves like
-    /// [`append`](Journal::append).
+    /// read. Positions are never reused: the new record has a higher position than the truncated records. Otherwise this method behaves
+    /// like [`append`](Journal::append).
     ///
     /// # Panics
     ///
@@ -211,8 +210,8 @@ impl Journal {
         self.shared.lock().queued_bytes
     }
 
-    /// Registers a hook for the failure of the journal, after which the process must stop serving (R10). It runs once, on the writer's
-    /// thread, before any callback of a waiting append. If the journal has failed already, it runs immediately.
+    /// Registers a hook for the failure of the journal, after which the process must stop serving (R10). The hook runs once, on the
+    /// writer's thread, before any callback of a waiting append. If the journal has already failed, the hook runs immediately.
     pub fn on_failure(&self, hook: impl FnOnce(JournalFailure) + Send + 'static) {
         let mut state = self.shared.lock();
         match state.failed.clone() {
@@ -233,7 +232,7 @@ impl Journal {
     ///
     /// # Panics
     ///
-    /// If it is called twice.
+    /// If this method is called twice.
     pub fn on_durable(&self, hook: impl Fn() + Send + Sync + 'static) {
         self.shared.on_durable(Box::new(hook));
     }

@@ -7,7 +7,7 @@ use crate::disk::simulated_file::{SimulatedFile, SplitMix64};
 use crate::disk::simulated_machine::{EntryChange, Machine, UnsyncedLoss, count_down};
 use crate::disk::{Disk, DiskFile};
 
-/// A directory of files in memory, for tests and simulations. Clones are the same disk.
+/// A directory of files in memory, for tests and simulations. Clones share the same files.
 ///
 /// Unsynced bytes can be read, as from the page cache, and may be lost in a [`crash`](SimulatedDisk::crash). Names may be lost,
 /// too: a create, rename or remove is durable only after `sync_directory`. The seeds determine every loss.
@@ -69,7 +69,7 @@ impl SimulatedDisk {
         self.lock().sync_fault = Some((nth, lose));
     }
 
-    /// Makes the `nth` write from now on (1 is the next one) fail with this error number, after half of the bytes.
+    /// Makes the `nth` write from now on (1 is the next one) fail with this error number, after writing half of its bytes.
     pub fn fail_nth_write(&self, nth: u64, errno: i32) {
         self.lock().write_fault = Some((nth, errno));
     }

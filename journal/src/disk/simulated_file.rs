@@ -123,7 +123,7 @@ impl SimulatedFile {
                 .map(|write| write.end())
                 .fold(before.len(), usize::max);
             let until = length.min(from + SECTOR_BYTES);
-            // Copies only this sector, because large files have many.
+            // Copies only this sector, because copying a large file once per sector would be slow.
             let mut version = vec![0; until - from];
             if from < before.len() {
                 let existing = before.len().min(until) - from;

@@ -5,7 +5,7 @@
 //!  4  length          u32   length of the body
 //!  8  kind            4 bytes, readable in a hex dump
 //! 12  previous        u32   crc of the chained frame before this one
-//! 16  sequence        u64   position of the record; in other frames that of the last record before
+//! 16  sequence        u64   position of the record; in other frames, of the preceding record
 //! 24  durable_before  u64   everything up to this position was durable when the frame was written
 //! ```
 //!
@@ -79,7 +79,6 @@ impl FrameKind {
     }
 }
 
-/// The address of a frame on disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Address {
     pub(crate) segment: u64,

@@ -160,12 +160,12 @@ impl Scan {
     }
 
     /// Whether a seal after the last record states that all records are durable. The writer writes a seal only after everything was
-    /// synced, so the other frames are durable, too.
+    /// synced, so frames that carry no record are durable, too.
     pub(crate) fn is_sealed(&self) -> bool {
         matches!(self.tail, Some(Tail { stop: Stop::Seal { durable_before }, .. }) if durable_before == self.last)
     }
 
-    /// Whether the first frame of a segment continues the segment before.
+    /// Whether the first frame of a segment continues the positions and the checksum chain of the previous segment.
     fn continues_with(&self, frame: &Frame<'_>) -> bool {
         let follows = match self.phase {
             // The first scanned segment has no scanned predecessor to compare with.

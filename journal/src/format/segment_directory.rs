@@ -65,7 +65,7 @@ impl SegmentDirectory {
         }))
     }
 
-    /// Removes a segment, and returns when the removal is durable. Otherwise a power loss could undo this removal and keep a later one,
+    /// Removes a segment, and syncs the directory. Without the sync, a power loss could undo this removal and keep a later one,
     /// which would leave a gap.
     pub(crate) fn remove_segment(&self, number: u64) -> Result<(), JournalFailure> {
         let name = self.names.segment(number);
@@ -73,7 +73,7 @@ impl SegmentDirectory {
         self.with_context("sync the directory of", &name, self.disk.sync_directory())
     }
 
-    /// The error if the preallocation thread ended without reporting one.
+    /// The failure to report when the preallocation thread has ended without sending an error.
     pub(crate) fn allocator_ended(&self, number: u64) -> JournalFailure {
         let error = io::Error::other("the segment preallocation thread has ended");
         JournalFailure::new(self.journal, "create", &self.names.segment(number), error)

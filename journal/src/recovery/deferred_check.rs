@@ -17,7 +17,7 @@ use crate::options::Options;
 use crate::recovery::replay_hint::ReplayHint;
 use crate::recovery::segment_reader::{SegmentReader, read_segment};
 
-/// Bytes that one call reads. Reading a whole segment in one call would delay the journal's forced writes.
+/// Bytes that one call of `check_next` reads. Reading a whole segment in one call would delay the journal's forced writes.
 const CHUNK_BYTES: usize = 1024 * 1024;
 
 /// The segments that [`Journal::open_as_known`] left unread, to be verified with [`check_next`](Self::check_next).
@@ -60,8 +60,8 @@ impl DeferredCheck {
         numbers: &[u64],
         hint: &ReplayHint<'_>,
     ) -> Result<DeferredCheck, OpenError> {
-        // The hint marks records after the landmark as released. The owner does not have them, and the replay would skip them even if they
-        // are still in the journal.
+        // Rejects a hint that marks records after the landmark as released. The owner does not have them, and the replay would skip them
+        // even if they are still in the journal.
         if hint.released > hint.landmark.next() {
             return Err(hint.mismatch_error(options));
         }
@@ -143,7 +143,7 @@ impl DeferredCheck {
         Ok(true)
     }
 
-    /// Returns an error if the next segment does not continue after the last valid frame of this one.
+    /// Returns an error unless the first frame of `next` chains to the last valid frame of `segment`.
     fn verify(&self, segment: &Segment, bytes: &[u8], next: SegmentHead) -> Result<(), OpenError> {
         let mut scan = Scan::default();
         scan.read(segment.number, bytes, &mut |_, _, _| ());

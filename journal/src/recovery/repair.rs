@@ -1,4 +1,4 @@
-//! Repairs a scanned journal before the first append: zeroes the bytes after the tail, and makes the records before it durable.
+//! Repairs a scanned journal before the first append: zeroes the bytes after the tail, and makes the records before the tail durable.
 
 use crate::failure::JournalFailure;
 use crate::format::frame::{self, Address, Content};

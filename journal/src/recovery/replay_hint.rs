@@ -17,7 +17,7 @@ pub struct ReplayHint<'a> {
     pub from: Sequence,
     /// Earlier records that are also replayed, unless they were released since.
     pub also: BTreeSet<Sequence>,
-    /// Records before this one may have been released. Use the result of [`Journal::first`](crate::Journal::first) at the time of the hint,
+    /// Records before this one may have been released. Use the result of [`Journal::first`](crate::Journal::first) when the hint is taken,
     /// or the landmark if that is earlier. Recovery reads later releases from the journal itself. If this value marks a record after the
     /// landmark as released, recovery returns [`OpenError::Unfamiliar`].
     pub released: Sequence,
@@ -32,7 +32,6 @@ impl ReplayHint<'_> {
         sequence >= self.from || self.also.contains(&sequence)
     }
 
-    /// The error for a hint that does not match the journal.
     pub(crate) fn mismatch_error(&self, options: &Options) -> OpenError {
         OpenError::Unfamiliar {
             journal: options.name,

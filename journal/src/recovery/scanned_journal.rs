@@ -15,7 +15,6 @@ use crate::recovery::segment_reader::read_segment;
 use crate::sequence::Sequence;
 use crate::write::truncations::Truncations;
 
-/// The result of the scan.
 pub(crate) struct ScannedJournal {
     /// The oldest segments, whose files are not kept open. Empty if the option `reads_back` is set.
     pub(crate) closed: Vec<SegmentStart>,

@@ -1,4 +1,4 @@
-//! The write path: the queue of appended records, and the writer that makes them durable by group commit. A record is confirmed only
+//! The write path: the queue of appended records, and the writer that makes them durable by group commit. A record is acknowledged only
 //! after its forced write.
 
 pub(crate) mod appender;

@@ -32,7 +32,7 @@ pub enum RunningWriter {
 }
 
 impl RunningWriter {
-    /// Starts the writer. [`DiskExecutor::Tasks`] and [`DiskExecutor::SlowTasks`] need a tokio runtime around the caller.
+    /// Starts the writer. [`DiskExecutor::Tasks`] and [`DiskExecutor::SlowTasks`] require the caller to run inside a tokio runtime.
     ///
     /// # Errors
     ///

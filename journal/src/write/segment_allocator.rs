@@ -120,7 +120,7 @@ impl SegmentAllocator {
         }
     }
 
-    /// Collects the segments that the thread has finished. True if there was one.
+    /// Collects the segments that the thread has finished. True if there were any.
     pub(crate) fn collect(&mut self) -> Result<bool, JournalFailure> {
         let Executor::Thread { results, .. } = &self.executor else {
             return Ok(false);

@@ -190,8 +190,8 @@ impl State {
         Some(next)
     }
 
-    /// Marks the journal as failed, and returns the hooks and the records whose callers have to be notified. `None` if it had failed
-    /// before.
+    /// Marks the journal as failed, and returns the failure hooks and the queued records, whose callbacks still have to run. `None` if the
+    /// journal had already failed.
     pub(crate) fn fail(
         &mut self,
         failed: &JournalFailure,

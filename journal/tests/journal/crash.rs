@@ -92,7 +92,7 @@ fn for_each_power_loss(mut each: impl FnMut(u64, &SimulatedDisk, &Oracle)) {
         for operation in operations {
             let (disk, mut oracle) = (disk.fork(), oracle.clone());
             disk.power_off_at_operation(operation);
-            // Recovery itself may fail.
+            // Ignores the error: the injected fault may hit the recovery with which the workload begins.
             let _ = run_workload(&disk, &mut oracle);
             each(operation, &disk, &oracle);
         }
@@ -133,7 +133,7 @@ fn a_power_loss_during_recovery_loses_nothing_acknowledged() {
                     disk.power_off_at_operation(second);
                     assert!(
                         Driver::try_open(&disk, small()).is_err(),
-                        "recovery needs operation {second}"
+                        "recovery succeeded despite a power loss at operation {second}"
                     );
                     disk.crash(third);
                     let context = format!("off at {operation}, crash {seed}, off at {second}, crash {third}");
@@ -158,7 +158,7 @@ fn for_each_fault(
         for nth in 1..=faults {
             let (disk, mut oracle) = (disk.fork(), oracle.clone());
             fail(&disk, nth);
-            // Recovery itself may fail.
+            // Ignores the error: the injected fault may hit the recovery with which the workload begins.
             let _ = run_workload(&disk, &mut oracle);
             each(nth, &disk, &oracle);
         }

@@ -1,4 +1,4 @@
-//! Damage to a sealed journal either is harmless, or makes recovery fail. It never loses a record silently.
+//! Damage to a sealed journal either is harmless, or makes recovery fail. No record is lost silently.
 
 use crate::driver::{Driver, FIRST_SEGMENT, Records, SECOND_SEGMENT, open, small};
 use unanimo_journal::{Disk, FrameKind, OpenError, Sequence, SimulatedDisk, Step, inspect};
@@ -81,8 +81,8 @@ fn opens_whole(disk: &SimulatedDisk, records: &Records, context: &str) -> bool {
     }
 }
 
-/// The bytes of a segment whose damage must be detected: its header, and its frames without their padding. Seals are
-/// excepted, because the next group overwrites them.
+/// The bytes of a segment whose damage must be detected: its header, and its frames without their padding. Seals are excluded, because the
+/// next group overwrites them.
 fn protected_bytes(disk: &SimulatedDisk, file: &str) -> Vec<bool> {
     let inspection = inspect(disk).unwrap();
     let segment = inspection

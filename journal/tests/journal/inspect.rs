@@ -1,7 +1,10 @@
 //! The text of an inspected journal.
 
-use crate::driver::{Driver, FIRST_SEGMENT};
-use unanimo_journal::{Disk, Ending, Sequence, SimulatedDisk, inspect};
+use std::io;
+use std::sync::{Arc, Mutex};
+
+use crate::driver::{Driver, FIRST_SEGMENT, SECOND_SEGMENT};
+use unanimo_journal::{Disk, DiskFile, Ending, Sequence, SimulatedDisk, inspect};
 
 fn used_journal() -> (SimulatedDisk, Driver) {
     let disk = SimulatedDisk::new();
@@ -142,4 +145,58 @@ fn a_foreign_file_is_listed_without_a_journal() {
         ["copy.segment is not a segment of the same journal"]
     );
     assert_eq!(inspection.ending, Ending::Empty);
+}
+
+/// A disk on which the writer does its queued work just before `file` is opened.
+struct RacingDisk {
+    disk: SimulatedDisk,
+    driver: Mutex<Driver>,
+    file: String,
+}
+
+impl Disk for RacingDisk {
+    fn list(&self) -> io::Result<Vec<String>> {
+        self.disk.list()
+    }
+    fn open(&self, name: &str) -> io::Result<Arc<dyn DiskFile>> {
+        if name == self.file {
+            self.driver.lock().unwrap().settle();
+        }
+        self.disk.open(name)
+    }
+    fn create(&self, _: &str) -> io::Result<Arc<dyn DiskFile>> {
+        unreachable!()
+    }
+    fn rename(&self, _: &str, _: &str) -> io::Result<()> {
+        unreachable!()
+    }
+    fn remove(&self, _: &str) -> io::Result<()> {
+        unreachable!()
+    }
+    fn sync_directory(&self) -> io::Result<()> {
+        unreachable!()
+    }
+}
+
+#[test]
+fn a_concurrent_rollover_or_release_is_not_reported_as_damage() {
+    for file in [SECOND_SEGMENT, FIRST_SEGMENT] {
+        let (disk, mut driver) = used_journal();
+        driver.append(&"x".repeat(2000));
+        driver.settle();
+        // The first record fits into the first segment, and the second one does not.
+        driver.append("x");
+        let newest = driver.append(&"x".repeat(2000));
+        if file == FIRST_SEGMENT {
+            driver.settle();
+            driver.journal.release_before(newest.next());
+        }
+        let (driver, file) = (Mutex::new(driver), file.to_owned());
+        let inspection = inspect(&RacingDisk { disk, driver, file }).unwrap();
+        assert!(
+            matches!(inspection.ending, Ending::Sealed { last, .. } if last == newest),
+            "{inspection}"
+        );
+        assert!(inspection.problems.is_empty(), "{inspection}");
+    }
 }

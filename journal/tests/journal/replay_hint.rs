@@ -148,7 +148,7 @@ fn compare(disk: &SimulatedDisk, hint: &Hint, context: &str) -> bool {
     };
     assert!(
         whole.first().max(hint.released) <= hint.landmark.next(),
-        "{context}: {hint:?} is accepted, and later records are gone"
+        "{context}: {hint:?} was accepted although records after its landmark were released"
     );
     // The journal may not have written a frame for every release.
     let wanted: Records = all
@@ -188,7 +188,7 @@ fn after_a_power_loss_at_any_operation_all_wanted_records_are_replayed() {
     for operation in used.operations()..whole.operations() {
         let (disk, mut owner) = (used.fork(), owner.clone());
         disk.power_off_at_operation(operation);
-        // Recovery itself may fail.
+        // Ignores the error: the injected fault may hit the recovery with which the workload begins.
         let _ = run_workload(&disk, &mut owner);
         for seed in 0..6 {
             let disk = disk.fork();

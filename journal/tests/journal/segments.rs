@@ -99,7 +99,7 @@ fn a_release_keeps_the_segment_with_its_own_frame() {
     assert_eq!(
         disk.contents(crate::driver::SECOND_SEGMENT),
         None,
-        "a new release frame allows its removal"
+        "the released second segment was not removed after the restart"
     );
     drop(driver);
     disk.crash_losing_everything();
