@@ -27,7 +27,8 @@ pub(crate) fn find<'a>(changes: &'a Changes, key: &[u8]) -> Option<Option<&'a [u
 pub struct Batch {
     /// Shared with the memtable from which the batch was made, because that memtable still serves reads.
     changes: Arc<Changes>,
-    /// Whether a table has built this batch from batches that it has checked. Such a batch may exceed the limits.
+    /// Whether a table has built this batch from batches that it has already checked against the size limits. If so, this batch may exceed
+    /// them.
     is_exempt: bool,
 }
 

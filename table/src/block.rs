@@ -75,7 +75,7 @@ pub(crate) fn change(
         return Ok(());
     }
     if let Some((last, _)) = block {
-        // `pack` puts it back if a new block has the same key.
+        // `pack` overrides this removal if a new block has the same key.
         blocks.remove(last);
     }
     pack(&after, blocks);

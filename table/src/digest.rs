@@ -37,7 +37,7 @@ impl Digest {
         bytes
     }
 
-    /// The digest in these bytes, or `None` if they have another length.
+    /// The digest in these bytes, or `None` if they have the wrong length.
     pub(crate) fn from_bytes(bytes: &[u8]) -> Option<Self> {
         let bytes: &[u8; Self::BYTES] = bytes.try_into().ok()?;
         let mut numbers = [0; 3];

@@ -69,7 +69,7 @@ pub enum TableError {
         entry: String,
     },
 
-    /// An operation of the operating system failed while the table was opened. This does not mean that the contents are damaged.
+    /// A system call failed while the table was being opened. This does not mean that the contents are damaged.
     /// They are still in place, unless the opening had already found damage and set them aside.
     #[error("cannot {operation} {}: {reason}", path.display())]
     Open {

@@ -61,7 +61,7 @@ impl Ord for Key {
                 return u64::from_be_bytes(*ours).cmp(&u64::from_be_bytes(*theirs));
             }
         }
-        // One key is the other with trailing zeros.
+        // The keys differ at most by trailing zeros, so the shorter key sorts first.
         length.cmp(their_length)
     }
 }

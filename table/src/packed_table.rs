@@ -1,4 +1,4 @@
-//! A table that packs many small entries into each entry of another one.
+//! A table that packs many small entries into each entry of a base table.
 
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError, RwLock};

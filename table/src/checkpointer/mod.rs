@@ -70,7 +70,7 @@ impl Checkpointer {
         async move { receiver.await.unwrap_or(Err(TableError::Closed)) }
     }
 
-    /// Registers a hook, which runs once when a checkpoint fails, or immediately if one has failed. After that the process must stop
+    /// Registers a hook, which runs once when a checkpoint fails, or immediately if one has failed. After a failure the process must stop
     /// serving. Hooks run before any waiting caller gets the error.
     pub fn on_failure(&self, hook: impl FnOnce(TableError) + Send + 'static) {
         self.handle.queue.on_failure(Box::new(hook));

@@ -160,7 +160,7 @@ impl CheckpointQueue {
     }
 }
 
-/// Drop guard of a callback: calls it with an error if it was not called, so that its caller does not wait forever.
+/// Drop guard of a callback: if the callback has not run, the drop calls it with an error, so that the queued caller does not wait forever.
 pub(crate) struct Waiter {
     callback: Option<Callback>,
 }
@@ -175,7 +175,7 @@ impl Waiter {
 
 impl Drop for Waiter {
     fn drop(&mut self) {
-        // The checkpoint or another callback has panicked.
+        // The callback is still pending if a hook or another callback has panicked while handling an error.
         if let Some(callback) = self.callback.take() {
             callback(Err(TableError::Closed));
         }

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::fmt;
 use std::io;
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
 use std::thread::JoinHandle;
 
@@ -14,8 +15,6 @@ use crate::{Table, TableError};
 pub struct CheckpointWriter {
     table: Arc<dyn Table>,
     queue: Arc<CheckpointQueue>,
-    /// Stays set if a checkpoint or a callback panics, so that the drop reports a failure (R10).
-    is_stepping: bool,
 }
 
 /// The result of one [`CheckpointWriter::step`].
@@ -36,11 +35,7 @@ pub enum CheckpointStep {
 
 impl CheckpointWriter {
     pub(crate) fn new(table: Arc<dyn Table>, queue: Arc<CheckpointQueue>) -> Self {
-        Self {
-            table,
-            queue,
-            is_stepping: false,
-        }
+        Self { table, queue }
     }
 
     /// Runs the writer on a separate thread until the checkpointer is closed, its last handle is dropped, or a checkpoint fails.
@@ -66,43 +61,49 @@ impl CheckpointWriter {
 
     /// Writes one checkpoint if a caller waits for it, and runs the callbacks. Waits only for the disk.
     pub fn step(&mut self) -> CheckpointStep {
-        let callers = match self.queue.next_work() {
+        let mut callers = match self.queue.next_work() {
             Work::Idle => return CheckpointStep::Idle,
             Work::Failed => return CheckpointStep::Failed,
             Work::Closed => return CheckpointStep::Closed,
             Work::Checkpoint(callers) => callers,
         };
-        // The checkpoint begins after every caller has applied its changes, so it covers all of them. Later callers wait for
-        // the next one.
-        self.is_stepping = true;
-        match self.table.checkpoint() {
-            Ok(()) => {
-                let count = callers.len();
-                answer(callers, &Ok(()));
-                self.is_stepping = false;
-                CheckpointStep::Written { callers: count }
+        let count = callers.len();
+        let written = catch_unwind(AssertUnwindSafe(|| -> Result<(), TableError> {
+            // The checkpoint begins after every caller has applied its changes, so it covers all of them. Later callers wait for
+            // the next one.
+            self.table.checkpoint()?;
+            while let Some(caller) = callers.pop_front() {
+                caller.answer(Ok(()));
             }
-            Err(error) => {
-                self.is_stepping = false;
-                let late = self.queue.fail(&error);
-                answer(callers, &Err(error.clone()));
-                answer(late, &Err(error));
+            Ok(())
+        }));
+        match written {
+            Ok(Ok(())) => CheckpointStep::Written { callers: count },
+            Ok(Err(error)) => {
+                self.fail(callers, error);
                 CheckpointStep::Failed
             }
+            Err(panic) => {
+                let error = TableError::Failed {
+                    table: "checkpointed",
+                    operation: "write a checkpoint",
+                    reason: "the checkpoint or a callback panicked".into(),
+                };
+                self.fail(callers, error);
+                resume_unwind(panic)
+            }
         }
+    }
+
+    /// Runs the failure hooks, then answers these callers and the queued ones (R10).
+    fn fail(&self, mut callers: VecDeque<Waiter>, error: TableError) {
+        callers.extend(self.queue.fail(&error));
+        answer(callers, &Err(error));
     }
 }
 
 impl Drop for CheckpointWriter {
     fn drop(&mut self) {
-        if self.is_stepping {
-            let error = TableError::Failed {
-                table: "checkpointed",
-                operation: "write a checkpoint",
-                reason: "the checkpoint or a callback panicked".into(),
-            };
-            answer(self.queue.fail(&error), &Err(error));
-        }
         answer(self.queue.abandon(), &Err(TableError::Closed));
     }
 }

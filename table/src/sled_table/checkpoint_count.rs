@@ -1,4 +1,4 @@
-//! The number of batches that the last checkpoint covers, in a file beside sled's own.
+//! The number of batches that the last checkpoint covers, stored in a file beside sled's files.
 
 use std::fs::File;
 use std::io;
@@ -65,7 +65,7 @@ impl CheckpointCount {
 
     /// Raises the count. A checkpoint of that many batches must be on disk.
     pub(crate) fn raise(&mut self, batches: u64) -> io::Result<()> {
-        assert!(batches >= self.batches, "checkpoints are written sequentially");
+        assert!(batches >= self.batches, "the checkpoint count must not decrease");
         if batches == self.batches {
             Ok(())
         } else {

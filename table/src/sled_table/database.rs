@@ -27,7 +27,7 @@ impl Database {
         self.handle().apply_batch(batch)
     }
 
-    /// Flushes sled's buffers. They are not durable before a sync of the file.
+    /// Flushes sled's buffers. The data is not durable until the file is synced.
     pub(crate) fn flush(&self) -> sled::Result<()> {
         flush(self.handle())
     }

@@ -32,7 +32,7 @@ const READ_BYTES: usize = 256 * 1024;
 pub(crate) struct Directory {
     path: PathBuf,
     parent: PathBuf,
-    /// The lock file beside the directory, which stays when the directory is set aside.
+    /// The lock file. It is beside the directory, so it stays in place when the directory is set aside.
     lock: File,
 }
 
@@ -273,7 +273,7 @@ impl Directory {
         Ok(tree)
     }
 
-    /// Writes the marker, which completes the table. Everything else must be synced before.
+    /// Writes the marker, which completes the table. Everything else must already be synced.
     pub(crate) fn write_marker(&self, marker: &Marker) -> Result<(), TableError> {
         let new = self.path.join(NEW_MARKER_FILE);
         fs::write(&new, marker.to_text()).map_err(|error| TableError::open("write", &new, error))?;

@@ -31,7 +31,7 @@ impl SledHandle {
         self.config.global_error().err()
     }
 
-    /// Wakes a flush that hangs after an error: a second flush finds the error immediately, and notifies all others.
+    /// Wakes a flush that hangs after an error: a second flush finds the error immediately, and notifies all waiting flushes.
     pub(crate) fn wake(self) {
         // Both flushes return the error, and the caller of the first flush reports it.
         drop(catch(move || self.database.flush()));

@@ -11,7 +11,7 @@ const TITLE: &str = "unanimo table, format ";
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Marker {
     pub(crate) name: String,
-    /// The name of the directory that this one replaces, until the owner has rebuilt the contents.
+    /// The name of the set-aside directory that this one replaces, until the owner has rebuilt the contents.
     pub(crate) replaces: Option<String>,
 }
 

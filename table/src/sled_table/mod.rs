@@ -57,14 +57,14 @@ pub struct SledTable {
 pub struct OpenedTable {
     /// Ready for use; lacks the former contents if they were set aside.
     pub table: SledTable,
-    /// The path of the former contents, if they were damaged. The table does not have them: the caller must either rebuild it from
+    /// The path of the former contents, if they were damaged. The table does not have them: the caller must either rebuild the table from
     /// another source, and then call [`SledTable::rebuilt`], or refuse to start. Until that call every opening returns the path again,
     /// and the table may have the partial contents of an interrupted rebuild.
     pub set_aside: Option<PathBuf>,
 }
 
 impl SledTable {
-    /// Opens the table in this directory, or creates it. First reads all files, so that a read error of the disk fails the opening before
+    /// Opens the table in this directory, or creates it. First reads all files, so that a disk read error fails the opening before
     /// anything is changed. Then verifies every entry with the digest, which takes one to two seconds for a million small entries.
     ///
     /// If sled or the verification finds damage, the table is renamed to `<directory>.damaged-<n>` and replaced by an empty one; see
@@ -79,7 +79,10 @@ impl SledTable {
     /// unchanged. After [`TableError::Open`], for example because the disk cannot read a file, the contents are still in the directory,
     /// or were set aside.
     pub fn open(directory: impl AsRef<Path>, options: SledOptions) -> Result<OpenedTable, TableError> {
-        assert!(!options.name.contains('\n'), "the name of a table is one line");
+        assert!(
+            !options.name.contains('\n'),
+            "a table name must not contain a line break"
+        );
         let directory = Directory::claim(directory.as_ref())?;
         watchdog::start().map_err(|error| TableError::open("start a thread for", directory.path(), error))?;
         let replaces = match directory.contents(options.name)? {
@@ -321,7 +324,7 @@ mod tests {
         put(&table, 1, b"1").unwrap();
         table.checkpoint().unwrap();
         put(&table, 2, b"2").unwrap();
-        // The sync of a pipe fails.
+        // Injects a sync error by replacing the database file with a pipe, which cannot be synced.
         let (reader, _writer) = io::pipe().unwrap();
         let database = std::mem::replace(&mut table.file, File::from(OwnedFd::from(reader)));
         let first = table.checkpoint().unwrap_err();
@@ -350,7 +353,7 @@ mod tests {
         assert_eq!(
             table.checkpoint_count.lock().unwrap().batches(),
             1,
-            "the checkpoint did not happen"
+            "a failed checkpoint must not be counted"
         );
     }
 

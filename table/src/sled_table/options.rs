@@ -15,7 +15,7 @@ pub struct SledOptions {
 }
 
 impl SledOptions {
-    /// The default cache, 64 MiB: enough for some hundred thousand records. A process with two such tables fits into half a gigabyte.
+    /// The default cache, 64 MiB: enough for a few hundred thousand records. A process with two such tables fits into half a gigabyte.
     pub const DEFAULT_CACHE_BYTES: u64 = 64 * 1024 * 1024;
 
     /// The minimum size. sled divides the cache into 256 shards, and panics if a shard has no room. The table would mistake this panic

@@ -38,7 +38,7 @@ struct Call {
     operation: &'static str,
     database: SledHandle,
     since: Instant,
-    /// When the watchdog first saw an error of sled's.
+    /// When the watchdog first saw that sled had stored an error.
     failed_since: Option<Instant>,
 }
 
@@ -67,7 +67,7 @@ impl Drop for WatchedCall {
     }
 }
 
-/// Starts the watchdog's thread, unless it runs already.
+/// Starts the watchdog's thread, unless it is already running.
 ///
 /// # Errors
 ///

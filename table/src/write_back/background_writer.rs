@@ -68,7 +68,7 @@ impl BackgroundWriter {
             }
             if uncovered_since.is_some_and(|since| since.elapsed() >= CHECKPOINT_INTERVAL) {
                 uncovered_since = None;
-                // The next step returns the error.
+                // If the checkpoint fails, the next step returns `Failed`.
                 let _ = self.with_table(WriteBack::checkpoint);
             }
         }

@@ -22,7 +22,7 @@ const WRITE_BACK_BYTES: usize = MAX_BATCH_BYTES / 2;
 /// written at all.
 ///
 /// Consecutive batches are merged into a *memtable*, which is applied to the base table as one batch. So a crash loses the latest batches,
-/// which were only in memory, but never splits a batch. This meets the contract of the trait. Memory is limited to two memtables of
+/// which were only in memory, but never splits a batch. This meets the contract of `Table`. Memory is limited to two memtables of
 /// [`MAX_BATCH_BYTES`](crate::MAX_BATCH_BYTES), the batch that is made from one of them, and a read cache of 4 MiB. If the memtables are
 /// full, callers wait.
 ///
@@ -63,7 +63,7 @@ impl Table for WriteBackTable {
     fn apply(&self, batch: Batch) -> Result<(), TableError> {
         batch.check()?;
         if self.write_back.apply(batch)? >= WRITE_BACK_BYTES {
-            // An error means that the writer is awake already, or that there is none.
+            // An error means that the writer already has a wake-up pending, or that there is no writer.
             let _ = self.wake.try_send(());
         }
         Ok(())

@@ -11,7 +11,7 @@ const MEMORY_BYTES: usize = 4 * 1024 * 1024;
 /// The largest value that is cached.
 const VALUE_BYTES: usize = 1024;
 
-/// The memory of an entry besides its key and value.
+/// The memory that an entry uses besides its key and value.
 const ENTRY_OVERHEAD_BYTES: usize = 96;
 
 type Values = HashMap<Vec<u8>, Vec<u8>>;
@@ -23,7 +23,7 @@ type Values = HashMap<Vec<u8>, Vec<u8>>;
 #[derive(Debug, Default)]
 pub(crate) struct ReadCache {
     values: Values,
-    /// The memory of `values`.
+    /// The memory that `values` uses.
     bytes: usize,
     /// For each first byte of a key, the highest known gap: a key range without entries. Owners distinguish kinds of keys by their first
     /// byte, and each kind needs its own gap.

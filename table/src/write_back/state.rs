@@ -108,7 +108,7 @@ impl WriteBack {
             let memtable = Arc::new(std::mem::take(&mut memory.active));
             let former = std::mem::replace(&mut memory.immutable, Arc::clone(&memtable));
             drop(memory);
-            // Freeing thousands of small values takes long, so it happens outside the lock.
+            // Freeing thousands of small values is slow, so it happens outside the lock.
             drop(former);
             memtable
         };
@@ -119,7 +119,7 @@ impl WriteBack {
         Ok(memtable.len())
     }
 
-    /// Makes everything durable that was applied before the call.
+    /// Makes all batches applied before the call durable.
     pub(crate) fn checkpoint(&self) -> Result<(), TableError> {
         self.write_back()?;
         self.record_failure(self.base.checkpoint())

@@ -14,7 +14,7 @@ use unanimo_table::{
 
 use crate::fixture::open_with;
 
-/// The deadline of a wait for another thread, after which the test fails.
+/// How long a test waits for another thread before it fails.
 const DEADLINE: Duration = Duration::from_secs(60);
 
 /// A table that calls a hook before each checkpoint.
@@ -164,7 +164,7 @@ fn a_failure_is_final_for_waiting_and_later_callers() {
         let late = Arc::clone(&late);
         let sender = Mutex::new(sender);
         move || {
-            let checkpointer = late.lock().unwrap().take().expect("there is no second attempt");
+            let checkpointer = late.lock().unwrap().take().expect("failed checkpoint retried");
             let sender = sender.lock().unwrap().clone();
             checkpointer.durable(move |result| sender.send(result).unwrap());
         }
@@ -255,11 +255,25 @@ fn a_panicking_callback_is_a_failure_and_leaves_no_caller_without_an_answer() {
     checkpointer.durable(|_| panic!("simulated panic in a callback"));
     let waiting = request_checkpoint(&checkpointer, 1);
     assert!(writer.spawn().unwrap().join().is_err());
-    assert!(matches!(waiting.try_recv().unwrap().1, Err(TableError::Closed)));
+    let waited = waiting.try_recv().unwrap().1.unwrap_err();
     let later = block_on(checkpointer.wait_durable()).unwrap_err();
-    for error in [failure.try_recv().unwrap(), later] {
+    for error in [failure.try_recv().unwrap(), waited, later] {
         assert!(error.to_string().contains("panicked"), "{error}");
     }
+}
+
+#[test]
+fn after_a_panicking_checkpoint_hooks_run_before_callbacks() {
+    let (checkpointer, writer) = Checkpointer::new(Arc::new(HookedTable {
+        inner: MemoryTable::new(),
+        before_checkpoint: Box::new(|| panic!("simulated panic in a checkpoint")),
+    }));
+    let (hook, events) = mpsc::channel();
+    let callback = hook.clone();
+    checkpointer.on_failure(move |_| hook.send("hook").unwrap());
+    checkpointer.durable(move |_| callback.send("callback").unwrap());
+    assert!(writer.spawn().unwrap().join().is_err());
+    assert_eq!(Vec::from_iter(events.try_iter()), ["hook", "callback"]);
 }
 
 #[test]
@@ -272,7 +286,7 @@ fn the_thread_ends_with_the_last_handle() {
     drop(checkpointer);
     drop(other);
     thread.join().unwrap();
-    assert!(block_on(future).is_ok(), "the call came before the close");
+    assert!(block_on(future).is_ok(), "a call before the close must succeed");
 }
 
 #[test]

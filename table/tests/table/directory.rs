@@ -186,7 +186,11 @@ fn an_unfinished_creation_starts_over() {
         let opened = open(&directory);
         let aside = opened.set_aside.unwrap();
         assert_eq!(aside, directory.with_extension("damaged-1"));
-        assert_eq!(fs::read_dir(&aside).unwrap().count(), count, "nothing is deleted");
+        assert_eq!(
+            fs::read_dir(&aside).unwrap().count(),
+            count,
+            "set-aside files must be kept"
+        );
         assert_eq!(contents(&opened.table).len(), 0);
     }
 }

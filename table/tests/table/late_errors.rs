@@ -37,7 +37,7 @@ fn a_checkpoint_returns_a_late_write_error() {
     }
 }
 
-/// sled panics if a sync fails while its database is dropped, as the database is after a failed opening.
+/// sled panics if a sync fails while its database is being dropped, and a failed `open` drops the database.
 #[test]
 fn open_returns_the_error_of_any_fsync() {
     if let Some(directory) = env::var_os(CHILD) {

@@ -87,7 +87,7 @@ fn compare(table: &dyn Table, model: &mut Model, step: &Step) -> Result<(), Test
             prop_assert_eq!(found, expected);
         }
         Step::Checkpoint => table.checkpoint().unwrap(),
-        Step::Restart(_) => unreachable!("each test has its own restarts"),
+        Step::Restart(_) => unreachable!("the caller must handle restarts"),
     }
     Ok(())
 }

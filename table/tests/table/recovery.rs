@@ -102,7 +102,7 @@ fn a_killed_process_loses_no_checkpoint() {
         let mut lines = lines.filter_map(announced);
         lines.by_ref().find(|number| *number >= round * 100).unwrap();
         child.kill().unwrap();
-        // Reads the rest of the pipe.
+        // Drains the pipe, because the child may have announced more durable batches before it was killed.
         let announced = lines.last().unwrap_or(round * 100);
         child.wait().unwrap();
         let opened = open(&directory);
@@ -138,7 +138,10 @@ fn a_damaged_table_is_reported_until_it_is_rebuilt() {
     damage();
     let opened = open(&directory);
     assert_eq!(opened.set_aside, aside(1));
-    assert!(aside(1).unwrap().join("db").exists(), "nothing is deleted");
+    assert!(
+        aside(1).unwrap().join("db").exists(),
+        "a set-aside database was deleted"
+    );
     assert_eq!(contents(&opened.table).len(), 0);
     put(&opened.table, "a", "half of it");
     drop(opened);

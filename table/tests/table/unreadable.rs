@@ -1,4 +1,4 @@
-//! Read errors while a table is opened.
+//! Read errors while a table is being opened.
 //!
 //! Needs `strace`, and fails without it.
 

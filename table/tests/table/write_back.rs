@@ -10,7 +10,7 @@ use unanimo_table::{
     WriteBackTable,
 };
 
-/// The deadline of a wait for another thread, after which the test fails.
+/// How long a test waits for another thread before it fails.
 const DEADLINE: Duration = Duration::from_secs(60);
 
 type Hook<T> = Box<dyn Fn(&T) + Send + Sync>;
@@ -235,7 +235,7 @@ fn memory_is_bounded_and_further_batches_wait() {
                 table.apply(put(number.to_be_bytes(), vec![1; BATCH])).unwrap();
                 assert!(
                     number < FIT || let_through.load(Ordering::SeqCst),
-                    "{number} did not wait"
+                    "batch {number} did not wait for the write-back"
                 );
                 sender.send(()).unwrap();
             }
@@ -245,7 +245,6 @@ fn memory_is_bounded_and_further_batches_wait() {
         drop(resume);
         assert_eq!(applied.iter().count(), 2 * FIT);
     });
-    // Succeeds only if no memtable has exceeded the limit of a batch, because the base table would refuse it.
     table.checkpoint().unwrap();
     assert_eq!(table.scan(b"", None, usize::MAX).unwrap().len(), 3 * FIT + 1);
 }
