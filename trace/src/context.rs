@@ -67,7 +67,7 @@ impl TraceContext {
         Self::parse(parent.to_str().ok()?, &states.join(","))
     }
 
-    /// Sets the headers of a call, and replaces existing ones.
+    /// Sets a call's `traceparent` and `tracestate` headers, replacing existing values.
     pub fn write_to(&self, headers: &mut HeaderMap) {
         headers.remove(STATE);
         if let Ok(parent) = HeaderValue::from_str(&self.parent()) {
@@ -203,7 +203,7 @@ mod tests {
             (format!(" \t{valid} \t"), Some(&valid)),
             (unsampled.clone(), Some(&unsampled)),
             (all_flags.clone(), Some(&all_flags)),
-            // A later version.
+            // Later versions of the header may append fields after a hyphen.
             (format!("cc-{TRACE}-{PARENT_ID}-01"), Some(&valid)),
             (format!("cc-{TRACE}-{PARENT_ID}-ff-what-will-be"), Some(&valid)),
             (format!("cc-{TRACE}-{PARENT_ID}-01.what-will-be"), None),
@@ -273,7 +273,6 @@ mod tests {
         let entry = |key: &str, bytes: usize| format!("{key}={}", "1".repeat(bytes - key.len() - 1));
         let (large, first) = (entry("large", 129), entry("a", 128));
         let others = ["b", "c", "d"].map(|key| entry(key, 127)).join(",");
-        // 512 bytes.
         let longest = format!("{first},{others}");
         assert_eq!(longest.len(), MAX_STATE_BYTES);
         assert_eq!(parse_state(&longest).as_ref(), Some(&longest));
@@ -305,6 +304,10 @@ mod tests {
         assert!(!written.contains_key(STATE));
 
         headers.append(PARENT, HeaderValue::from_str(&valid).unwrap());
-        assert_eq!(TraceContext::from_headers(&headers), None, "repeated");
+        assert_eq!(
+            TraceContext::from_headers(&headers),
+            None,
+            "repeated traceparent accepted"
+        );
     }
 }

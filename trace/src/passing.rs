@@ -26,7 +26,7 @@ impl Span {
         Self(caller)
     }
 
-    /// Returns this span. With the feature `otlp` it starts a child, or a new trace if there is none.
+    /// Returns this span. With the feature `otlp` it starts a child, or a new trace if this span belongs to no trace.
     #[must_use]
     pub fn child(
         &self,

@@ -1,4 +1,4 @@
-//! Spans of OpenTelemetry.
+//! Spans that OpenTelemetry records.
 
 use std::fmt::Display;
 
@@ -31,7 +31,7 @@ impl Span {
         })
     }
 
-    /// Starts a child of this span, or a new trace if there is none.
+    /// Starts a child of this span, or a new trace if this span belongs to no trace.
     #[must_use]
     pub fn child(
         &self,
@@ -45,7 +45,7 @@ impl Span {
         let of_parent = parent.span().span_context().clone();
         if !span.span_context().is_valid() || *span.span_context() == of_parent {
             // There is no tracer provider. The result keeps the parent's context but not the parent's span, because another library may
-            // record that span, and it must not get the child's attributes.
+            // record that span, and the child's attributes must not be added to it.
             return Self(parent.with_remote_span_context(of_parent));
         }
         if span.is_recording() {
