@@ -235,7 +235,7 @@ impl BranchState {
     }
 }
 
-/// Adds the version in front of the fields and the tag behind them.
+/// Prepends the version to the fields, and appends the tag.
 fn seal(key: &'static str, fields: &[&str]) -> String {
     let body = format!("{VERSION};{}", fields.join(";"));
     let tag = tag(key, &body);

@@ -169,7 +169,7 @@ pub fn tls_required(message: impl Into<String>) -> Status {
     refuse_caller(Code::Unauthenticated, message)
 }
 
-/// Whether a node has refused a call because it did not use TLS.
+/// Whether a node has refused a call for not using TLS.
 pub fn is_tls_required(status: &Status) -> bool {
     status.code() == Code::Unauthenticated && definite(status)
 }

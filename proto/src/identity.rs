@@ -96,7 +96,7 @@ pub fn add_cluster_identity(metadata: &mut MetadataMap, identity: ClusterIdentit
 ///
 /// # Errors
 ///
-/// `MALFORMED` if it is not an identity.
+/// `MALFORMED` if the header's value is not an identity.
 pub fn identity_from_metadata(
     metadata: &MetadataMap,
     caller: Caller,
@@ -111,7 +111,7 @@ pub fn identity_from_metadata(
         .map_err(|error| refusal(ErrorReason::Malformed, format!("{}: {error}", caller.key())))
 }
 
-/// Refuses a call that names another cluster identity than the one in these settings.
+/// Refuses a call whose cluster identity differs from the one in these settings.
 ///
 /// # Errors
 ///

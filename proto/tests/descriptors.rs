@@ -26,7 +26,7 @@ impl io::Write for Log {
     }
 }
 
-/// CPU time of this process.
+/// User plus system CPU time of this process.
 fn cpu_time() -> Duration {
     let usage = getrusage(UsageWho::RUSAGE_SELF).unwrap();
     let used = usage.user_time() + usage.system_time();
@@ -51,7 +51,10 @@ async fn a_server_without_file_descriptors_logs_once_and_recovers() {
     setrlimit(Resource::RLIMIT_NOFILE, lowest_free.try_into().unwrap(), hard).unwrap();
     let before = cpu_time();
     let accepted = timeout(Duration::from_secs(1), acceptor.accept()).await;
-    assert!(accepted.is_err(), "there was a descriptor left");
+    assert!(
+        accepted.is_err(),
+        "accept succeeded despite the file descriptor limit"
+    );
     let used = cpu_time() - before;
     assert!(
         used < Duration::from_millis(100),

@@ -34,7 +34,7 @@ pub enum Holder {
 pub enum BadEntry {
     /// The subject is malformed.
     #[error(
-        "{0:?} is no subject; write it as `openssl x509 -noout -subject -nameopt RFC2253` does: CN=billing,O=Shop. Write a rare \
+        "{0:?} is not a valid subject; write it as `openssl x509 -noout -subject -nameopt RFC2253` does: CN=billing,O=Shop. Write a rare \
          attribute as OID=#HEX, as the refusal of a certificate without a role shows it"
     )]
     BadSubject(String),
@@ -276,7 +276,7 @@ mod tests {
         expected.insert(uri, role(RoleKind::Node, "1")).unwrap();
         assert_eq!(RoleTable::of_names(cluster(), names), Ok(expected));
         for (name, role, reason) in [
-            ("billing", "node/1", "\"billing\" is no subject"),
+            ("billing", "node/1", "\"billing\" is not a valid subject"),
             ("CN=billing", "billing", "no such role"),
             ("CN=billing", "node/one", "a positive integer"),
         ] {

@@ -13,7 +13,7 @@ use super::{
 use crate::v1;
 use crate::v1::participant_call::{self as wire, Call};
 
-/// A call of a coordinator to a participant.
+/// A call from a coordinator to a participant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ParticipantCall {
     /// The coordinator's cluster.

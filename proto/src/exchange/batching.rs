@@ -6,7 +6,7 @@ use std::task::{Context, Poll};
 use tokio::task::yield_now;
 
 /// Number of yields before a batch is sent. One is too few: ready tasks wake others, and tokio ends a yield early when it polls its IO
-/// driver, after some dozens of tasks. More than three yields add nothing to a batch.
+/// driver, after a few dozen tasks. More than three yields add nothing to a batch.
 const YIELDS: u8 = 3;
 
 /// Yields to the ready tasks of this worker three times. Called before messages are sent or Raft entries are proposed. Without the yields,

@@ -266,7 +266,7 @@ fn stream_closed() -> Status {
 }
 
 fn deadline_passed() -> Status {
-    Status::deadline_exceeded("no answer before the deadline")
+    Status::deadline_exceeded("call timed out at the caller's deadline")
 }
 
 /// Passes each answer to its caller, and fails the remaining calls when the stream ends.

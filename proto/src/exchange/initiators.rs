@@ -16,7 +16,7 @@ use crate::v1::initiator_answer::Answer;
 use crate::v1::initiator_call::Call;
 use crate::{MalformedMessage, v1};
 
-/// Calls of initiators to coordinators, over `unanimo.v1.Coordinator/Exchange`.
+/// Calls from initiators to coordinators, over `unanimo.v1.Coordinator/Exchange`.
 #[derive(Debug)]
 pub enum Initiators {}
 

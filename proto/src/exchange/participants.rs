@@ -14,7 +14,7 @@ const FIXED_BYTES: usize = 512;
 /// Maximum encoded size of a member's name, in bytes.
 const NAME_BYTES: usize = 66;
 
-/// Calls of coordinators to participants, over `unanimo.v1.Participant/Exchange`.
+/// Calls from coordinators to participants, over `unanimo.v1.Participant/Exchange`.
 #[derive(Debug)]
 pub enum Participants {}
 

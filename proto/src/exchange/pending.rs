@@ -34,14 +34,14 @@ pub enum SendTiming {
 pub(super) enum ReplyTo<A> {
     /// A task that waits for this call alone.
     Caller(oneshot::Sender<Result<A, Status>>),
-    /// A listener for many calls, with its number for this one.
+    /// A listener for many calls, and the number by which it identifies this call.
     Listener(Arc<dyn Listener<A>>, usize),
 }
 
 impl<A> ReplyTo<A> {
     fn send(self, answer: Result<A, Status>) {
         match self {
-            // Fails if the caller has stopped waiting, which is harmless.
+            // The send fails only if the caller has stopped waiting and needs no answer.
             Self::Caller(caller) => drop(caller.send(answer)),
             Self::Listener(listener, number) => listener.on_answer(number, answer),
         }
@@ -64,7 +64,7 @@ struct PendingState<E: Exchange> {
     next: u64,
     /// How many unanswered calls may block.
     may_block: usize,
-    /// Whether an unsent call should be sent soon.
+    /// Whether an urgent call was queued, which ends the linger.
     has_urgent: bool,
     /// The sending task, while it has nothing to send or lingers.
     sender: Option<Waker>,
@@ -91,7 +91,7 @@ pub struct PendingCall<E: Exchange> {
 }
 
 impl<E: Exchange> PendingCall<E> {
-    /// Discards the answer. True if the call has not been sent; it never will be.
+    /// Discards the answer. Returns true if the call was still queued, in which case it is never sent.
     pub fn forget(&self) -> bool {
         let mut state = self.calls.lock();
         let was_unsent = state.remove_unsent(self.number);
@@ -117,7 +117,7 @@ impl<E: Exchange> PendingState<E> {
         self.may_block > 0 || self.has_urgent || self.unsent.len() >= PER_MESSAGE
     }
 
-    /// True if the call has not been sent; it never will be.
+    /// Returns true if the call was still queued, in which case it is never sent.
     fn remove_unsent(&mut self, number: u64) -> bool {
         let index = self.unsent.binary_search_by_key(&number, |(number, _)| *number);
         index.is_ok_and(|index| self.unsent.remove(index).is_some())
@@ -303,5 +303,5 @@ impl<E: Exchange> PendingCalls<E> {
 }
 
 pub(super) fn timed_out(timeout: Duration) -> Status {
-    Status::deadline_exceeded(format!("no answer within {timeout:?}"))
+    Status::deadline_exceeded(format!("call timed out after {timeout:?}"))
 }

@@ -13,7 +13,7 @@ use super::connection_slots::ConnectionSlots;
 use super::log_limiter::LogLimiter;
 use super::{Connection, PlainText, descriptor_limit};
 
-/// Backoff after a failed accept, for example without a free file descriptor. The connection stays in the queue, so an immediate
+/// Backoff after a failed accept, for example when file descriptors have run out. The connection stays in the queue, so an immediate
 /// retry would spin.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 

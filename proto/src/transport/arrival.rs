@@ -1,7 +1,7 @@
 //! Limits for requests that arrive slowly or never complete.
 //!
-//! A call starts once its message is complete. Until then only this module limits it. Without these limits, a client that keeps answering
-//! pings could leave half a message on each of thousands of streams. Messages between nodes are exempt.
+//! A call starts once its message is complete. Until then only this module bounds the request's time and memory. Without these limits, a
+//! client that keeps answering pings could leave half a message on each of thousands of streams. Messages between nodes are exempt.
 
 use std::collections::HashMap;
 use std::pin::Pin;

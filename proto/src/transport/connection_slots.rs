@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::log_limiter::LogLimiter;
 
-/// One address may always have this many unfinished connections, also at a server with a low limit: browsers preconnect.
+/// One address may always have this many unfinished connections, even on a server with a low limit: browsers preconnect.
 const MIN_UNFINISHED: usize = 8;
 
 /// Counts the refusals of all servers of the process, because they share its file descriptors.

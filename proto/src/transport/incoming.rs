@@ -44,7 +44,7 @@ impl Acceptor {
 struct IncomingConnections {
     acceptor: Acceptor,
     credentials: Option<Credentials>,
-    /// Handshakes run concurrently, so that a slow client delays no other one. They count towards the acceptor's limit.
+    /// Handshakes run concurrently, so that a slow client does not delay the others. They count towards the acceptor's limit.
     handshakes: JoinSet<Result<Connection<Socket>, HandshakeFailure>>,
     refusal_log: LogLimiter,
 }

@@ -50,7 +50,7 @@ impl Peer {
         Self { principal, ..self }
     }
 
-    /// The remote address, also in an application that runs its own server, where tonic's `Request::remote_addr` returns `None`.
+    /// The remote address. Available even in an application that runs its own server, where tonic's `Request::remote_addr` returns `None`.
     pub fn remote_addr(&self) -> Option<SocketAddr> {
         self.tcp.remote_addr()
     }

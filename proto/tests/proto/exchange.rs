@@ -140,7 +140,7 @@ fn prepare(operation: Vec<u8>) -> ParticipantCall {
 }
 
 async fn no_unary_call(_: ParticipantCall) -> Result<ParticipantAnswer, Status> {
-    panic!("the server has streams")
+    panic!("unexpected unary fallback")
 }
 
 /// The number of the call that was answered.
@@ -239,7 +239,11 @@ async fn a_malformed_envelope_is_not_replaced_by_the_previous() {
     let mut calls = Participants::pack_calls(called.collect());
     let has_envelope = |call: &v1::ParticipantCall| call.envelope.is_some();
     let envelopes: Vec<_> = calls.calls.iter().map(has_envelope).collect();
-    assert_eq!(envelopes, [true, true, false, true], "sent only when it changes");
+    assert_eq!(
+        envelopes,
+        [true, true, false, true],
+        "an envelope must be sent only when it changes"
+    );
     calls.calls[1].envelope.as_mut().unwrap().participant = "No Name".to_owned();
     let [first, second, third, fourth] = &answers(calls).await[..] else {
         panic!("a call has no answer")
@@ -290,7 +294,7 @@ async fn no_more_calls_are_accepted_while_4096_answers_are_unsent() {
     while let Some(message) = answers.next().await {
         answered += message.unwrap().answers.len();
         let waiting = taken.load(Ordering::SeqCst) - answered;
-        assert!(waiting <= LIMIT, "{waiting} answers wait");
+        assert!(waiting <= LIMIT, "{waiting} answers are unsent");
     }
     assert_eq!(answered, 51_200);
 }
@@ -396,7 +400,7 @@ async fn a_server_without_streams_gets_unary_calls() {
     assert_eq!(
         opened.load(Ordering::SeqCst),
         1,
-        "the client does not retry the stream for each call"
+        "the client must not retry the stream for each call"
     );
 }
 
@@ -595,7 +599,7 @@ async fn a_listener_gets_each_answer_with_the_number_of_its_call() {
     // The server has no permit for the last answer.
     let overdue = received.pop();
     assert_eq!(received, [(5, Ok(11)), (0, Ok(12))]);
-    assert_eq!(overdue, Some((7, Err("no answer within 50ms".to_owned()))));
+    assert_eq!(overdue, Some((7, Err("call timed out after 50ms".to_owned()))));
     let large = prepare(vec![0; MAX_MESSAGE_BYTES]);
     let refused = client.call_for(Arc::clone(&answers) as _, 1, large.clone(), SendTiming::Urgent);
     assert_eq!(
@@ -652,9 +656,9 @@ async fn a_lingering_call_is_sent_with_the_next_urgent_one_or_after_the_linger_t
         linger(number);
         yield_now().await;
     }
-    assert_eq!(sent(), [0; 0], "the calls linger");
+    assert_eq!(sent(), [0; 0], "calls were sent during the linger");
     sleep(Duration::from_millis(4)).await;
-    assert_eq!(sent(), [20], "the linger time is over");
+    assert_eq!(sent(), [20], "expected one batch after the linger");
     linger(21);
     yield_now().await;
     let blocking = begin(prepare(Vec::new()), SendTiming::Urgent);
@@ -665,7 +669,7 @@ async fn a_lingering_call_is_sent_with_the_next_urgent_one_or_after_the_linger_t
     let messages = sent();
     assert!(
         (2..10).contains(&messages[1]),
-        "the calls are batched: {messages:?}"
+        "expected 2 to 9 calls in the second batch: {messages:?}"
     );
     // The Prepare has no answer yet, and may block on locks that a Commit releases.
     assert!(messages.iter().sum::<usize>() > 30, "{messages:?}");
@@ -677,7 +681,7 @@ async fn a_lingering_call_is_sent_with_the_next_urgent_one_or_after_the_linger_t
         for _ in 0..20 {
             yield_now().await;
         }
-        assert_eq!(sent(), before, "no pending call may block");
+        assert_eq!(sent(), before, "a call must linger if no Prepare is pending");
     };
     lingers_again(42).await;
     begin(prepare(Vec::new()), SendTiming::Urgent);

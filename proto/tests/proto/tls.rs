@@ -9,7 +9,7 @@ use std::os::unix::fs::symlink;
 use std::path::Path;
 use std::sync::Arc;
 use std::task::{Context, Poll};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use futures::StreamExt as _;
 use rcgen::{
@@ -41,7 +41,7 @@ use crate::serving::{HOST, LONG_KEEPALIVE, OTHER_HOST, connect_from, is_served};
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Creates a certificate authority. Also installs a crypto provider, because this crate has none without its `tls` feature.
-#[allow(deprecated, reason = "the provider that the feature has")]
+#[allow(deprecated, reason = "the provider that the `tls` feature uses")]
 fn authority(name: &str) -> Authority {
     let _ = rustls::crypto::ring::default_provider().install_default();
     Authority::new(name)
@@ -100,7 +100,7 @@ async fn call(channel: &Channel) -> Status {
             let called = client.get_outcome(GetOutcomeRequest::default());
             let answer = called.await.unwrap_err();
             // On a busy machine a handshake may take longer than its timeout.
-            if !describe(&answer).contains("no TLS handshake within") {
+            if !describe(&answer).contains("TLS handshake timed out after") {
                 return answer;
             }
         }
@@ -230,9 +230,10 @@ async fn connect(authority: &Authority, address: &str, folder: Option<&Path>) ->
     let config = match folder {
         None => config.with_no_client_auth(),
         Some(folder) => {
-            let certificate = CertificateDer::from_pem_file(folder.join("tls.crt")).unwrap();
+            let chain = CertificateDer::pem_file_iter(folder.join("tls.crt")).unwrap();
+            let chain = chain.map(Result::unwrap).collect();
             let key = PrivateKeyDer::from_pem_file(folder.join("tls.key")).unwrap();
-            config.with_client_auth_cert(vec![certificate], key).unwrap()
+            config.with_client_auth_cert(chain, key).unwrap()
         }
     };
     let stream = TcpStream::connect(address).await.unwrap();
@@ -469,23 +470,25 @@ async fn a_postdated_certificate_is_loaded_once_it_is_valid() {
         until(async || credentials.reloads() > reloads).await;
         // The failed reload is retried, and reported once.
         match credentials.failed_reloads() - refused {
-            // On a slow machine the certificate was valid before it was read.
+            // Retries with a longer delay: on a slow machine the certificate may become valid before it is read.
             0 => later *= 2,
             reported => return assert_eq!(reported, 1),
         }
     }
 }
 
+/// The parameters of an authority's certificate that expires at the start of `last_year`.
+fn ca(name: &str, last_year: i32) -> CertificateParams {
+    let mut params = CertificateParams::default();
+    params.distinguished_name.push(DnType::CommonName, name);
+    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    params.not_after = date_time_ymd(last_year, 1, 1);
+    params
+}
+
 #[test]
 fn a_chain_expires_with_the_first_certificate_that_peers_need() {
     let authority = authority("authority");
-    let ca = |name: &str, last_year| {
-        let mut params = CertificateParams::default();
-        params.distinguished_name.push(DnType::CommonName, name);
-        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        params.not_after = date_time_ymd(last_year, 1, 1);
-        params
-    };
     let key = || KeyPair::generate().unwrap();
     let root = CertifiedIssuer::self_signed(ca("root", 4000), key()).unwrap();
     let needed = CertifiedIssuer::signed_by(ca("needed", 3000), key(), &root).unwrap();
@@ -523,10 +526,50 @@ async fn a_connection_ends_when_the_certificate_of_its_peer_expires() {
         if call(&channel).await.code() == Code::AlreadyExists {
             break channel;
         }
-        // On a slow machine the certificate has expired before the handshake.
+        // Retries, because on a slow machine the certificate may expire before the handshake.
         valid *= 2;
     };
     until(async || never_sent(&call(&open).await)).await;
+}
+
+#[tokio::test]
+async fn a_connection_ends_when_a_needed_intermediate_certificate_expires() {
+    let authority = authority("authority");
+    let key = || KeyPair::generate().unwrap();
+    let root = CertifiedIssuer::self_signed(ca("root", 4000), key()).unwrap();
+    let unneeded = CertifiedIssuer::signed_by(ca("unneeded", 2001), key(), &root).unwrap();
+    let (node, folder) = (authority.folder("node/1"), authority.folder("client/a"));
+    fs::write(node.join("ca.crt"), authority.pem() + &root.pem()).unwrap();
+    let (mut own, own_key) = (CertificateParams::default(), key());
+    let uri = "spiffe://test/client/a".try_into().unwrap();
+    own.subject_alt_names.push(SanType::URI(uri));
+    fs::write(folder.join("tls.key"), own_key.serialize_pem()).unwrap();
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    let credentials = Credentials::open(node).unwrap();
+    let incoming = Acceptor::new(listener).incoming_with(Some(credentials.clone()));
+    let mut incoming = std::pin::pin!(incoming);
+    for seconds in [2, 8, 32] {
+        let expires = SystemTime::now() + Duration::from_secs(seconds);
+        let mut needed = ca("needed", 1970);
+        needed.not_after += expires.duration_since(SystemTime::UNIX_EPOCH).unwrap();
+        let needed = CertifiedIssuer::signed_by(needed, key(), &root).unwrap();
+        let chain = own.signed_by(&own_key, &needed).unwrap().pem() + &needed.pem() + &unneeded.pem();
+        fs::write(folder.join("tls.crt"), chain).unwrap();
+        let refused = async { connect(&authority, &address, Some(&folder)).await.read_u8().await };
+        let mut refused = std::pin::pin!(refused);
+        let mut connection = tokio::select! {
+            accepted = incoming.next() => accepted.unwrap().unwrap(),
+            // Retries, because on a slow machine the certificate may expire before the handshake.
+            _ = &mut refused => continue,
+        };
+        let mut endless = tokio::io::repeat(0);
+        let ended = timeout(TIMEOUT, tokio::io::copy(&mut endless, &mut connection)).await;
+        assert_eq!(ended.unwrap().unwrap_err().kind(), ErrorKind::PermissionDenied);
+        assert!(SystemTime::now() >= expires, "the connection ended early");
+        return;
+    }
+    panic!("the chain was never accepted");
 }
 
 #[tokio::test]

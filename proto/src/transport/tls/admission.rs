@@ -1,4 +1,4 @@
-//! Closes open connections when the peer's certificate expires, or when changed settings refuse it.
+//! Closes open connections when the peer's certificate chain expires, or when changed settings refuse it.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,20 +11,19 @@ use rustls::pki_types::CertificateDer;
 
 use super::config::TlsConfig;
 use super::verifier::Side;
+use crate::certificate::Certificate;
 
 /// The verified certificate chain of an open connection. The connection closes when the chain becomes invalid.
 #[derive(Debug)]
 pub(super) struct Admission {
     side: Side,
     chain: Vec<CertificateDer<'static>>,
-    /// When the peer's certificate expires.
-    expires: SystemTime,
     withdrawn: AtomicBool,
     reader: AtomicWaker,
 }
 
 impl Admission {
-    /// Fails once the chain is invalid. Invalidation wakes the task that called this last.
+    /// Fails once the chain is invalid. Invalidation wakes the task that most recently called this method.
     pub(super) fn check(&self, context: &Context<'_>) -> io::Result<()> {
         self.reader.register(context.waker());
         if self.withdrawn.load(Ordering::Acquire) {
@@ -48,57 +47,76 @@ impl Admission {
 /// The admissions of all open connections.
 #[derive(Default)]
 pub(super) struct Admissions {
-    open: Mutex<Vec<Weak<Admission>>>,
+    /// Each admission, with the time at which its chain is verified again.
+    open: Mutex<Vec<(Weak<Admission>, SystemTime)>>,
 }
 
 impl Admissions {
-    pub(super) fn admit(
-        &self,
-        side: Side,
-        chain: Vec<CertificateDer<'static>>,
-        expires: SystemTime,
-    ) -> Arc<Admission> {
+    pub(super) fn admit(&self, side: Side, chain: Vec<CertificateDer<'static>>) -> Arc<Admission> {
         let admission = Arc::new(Admission {
             side,
             chain,
-            expires,
             withdrawn: AtomicBool::new(false),
             reader: AtomicWaker::new(),
         });
-        self.lock().push(Arc::downgrade(&admission));
+        // Past expiries count too, because a certificate may have expired since the handshake verified it.
+        self.schedule(&admission, SystemTime::UNIX_EPOCH);
         admission
     }
 
-    /// Drops the entries of closed connections. Closes connections to peers whose certificate has expired, and returns their
-    /// number.
-    pub(super) fn purge(&self) -> usize {
+    /// Schedules a verification of the chain for the first expiry of any of its certificates after the given time.
+    fn schedule(&self, admission: &Arc<Admission>, after: SystemTime) {
+        let next = admission
+            .chain
+            .iter()
+            .filter_map(|certificate| Certificate::from_der(certificate).ok())
+            // Waits one more second, because the verifier compares whole seconds.
+            .map(|certificate| certificate.expires() + Duration::from_secs(1))
+            .filter(|expiry| *expiry > after)
+            .min();
+        self.lock()
+            .push((Arc::downgrade(admission), next.unwrap_or(after)));
+    }
+
+    /// Drops the entries of closed connections. Closes connections to peers whose chain has expired, and returns their number.
+    ///
+    /// Must not run concurrently with [`recheck`](Self::recheck), which would miss the entries that are being verified.
+    pub(super) fn purge(&self, config: &TlsConfig) -> usize {
         let now = SystemTime::now();
+        let due: Vec<_> = self
+            .lock()
+            .extract_if(.., |(admission, next)| {
+                admission.strong_count() == 0 || *next <= now
+            })
+            .filter_map(|(admission, _)| admission.upgrade())
+            .collect();
         let mut expired = 0;
-        self.lock().retain(|admission| {
-            let Some(admission) = admission.upgrade() else {
-                return false;
-            };
-            // Waits one more second, because handshakes compare whole seconds and would still admit the peer if it reconnected.
-            let is_valid = now < admission.expires + Duration::from_secs(1);
-            if !is_valid {
+        for admission in due {
+            // The chain may not need the expired certificate, such as an old cross-signed authority.
+            if config.check(admission.side, &admission.chain).is_ok() {
+                self.schedule(&admission, now);
+            } else {
                 expired += 1;
                 admission.withdraw();
             }
-            is_valid
-        });
+        }
         expired
     }
 
     /// Closes the connections to peers that the new settings do not admit, and returns their number.
     pub(super) fn recheck(&self, config: &TlsConfig) -> usize {
-        let open = self.lock().iter().filter_map(Weak::upgrade).collect::<Vec<_>>();
+        let open = self
+            .lock()
+            .iter()
+            .filter_map(|(admission, _)| admission.upgrade())
+            .collect::<Vec<_>>();
         let refused = open
             .iter()
             .filter(|admission| config.check(admission.side, &admission.chain).is_err());
         refused.inspect(|admission| admission.withdraw()).count()
     }
 
-    fn lock(&self) -> MutexGuard<'_, Vec<Weak<Admission>>> {
+    fn lock(&self) -> MutexGuard<'_, Vec<(Weak<Admission>, SystemTime)>> {
         self.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -199,13 +199,13 @@ fn cluster(certificate: &Certificate) -> Result<ClusterId, String> {
 #[cfg(feature = "tls")]
 #[allow(
     deprecated,
-    reason = "it has no post-quantum key exchange, and builds without cmake in seconds"
+    reason = "ring lacks post-quantum key exchange, but builds in seconds without cmake"
 )]
 fn provider() -> Result<Arc<CryptoProvider>, CredentialsError> {
     Ok(Arc::new(rustls::crypto::ring::default_provider()))
 }
 
-/// The program's own provider.
+/// The default provider that the program has installed.
 #[cfg(not(feature = "tls"))]
 fn provider() -> Result<Arc<CryptoProvider>, CredentialsError> {
     let installed = CryptoProvider::get_default().cloned();

@@ -1,4 +1,4 @@
-//! Outgoing connections with TLS, and the fallback to plain text while a cluster changes to TLS.
+//! Outgoing connections with TLS, and the fallback to plain text while a cluster migrates to TLS.
 
 use std::io;
 use std::sync::Arc;
@@ -25,8 +25,8 @@ use crate::transport::{BadAddress, Connector, Keepalive};
 /// because the kernel still accepts connections.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How often clients replace their connections. A server closes a connection in the middle of a call when the certificate that it
-/// was made with expires, and a client does not learn that the server has renewed its certificate.
+/// How often clients replace their connections. A connection closes, even in the middle of a call, when a certificate from its handshake
+/// expires, and a client does not learn that the server has renewed its certificate.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 
 /// Whether plain text is allowed beside TLS.
@@ -97,7 +97,7 @@ impl TlsConnector {
             }
             Ok(Err(error)) => Err(error.into()),
             Err(_) => {
-                let late = format!("no TLS handshake within {HANDSHAKE_TIMEOUT:?}");
+                let late = format!("TLS handshake timed out after {HANDSHAKE_TIMEOUT:?}");
                 Err(HandshakeError::Io(io::Error::new(io::ErrorKind::TimedOut, late)).into())
             }
         }

@@ -146,7 +146,7 @@ impl Credentials {
         self.current().refusal()
     }
 
-    /// Replaces the list of revoked certificates by these serial numbers. Open connections with a revoked certificate end within
+    /// Replaces the list of revoked certificates with these serial numbers. Open connections with a revoked certificate end within
     /// seconds.
     pub fn revoke(&self, serials: BTreeSet<SerialNumber>) {
         let revoked = serials.len();
@@ -186,10 +186,9 @@ impl Credentials {
         &self,
         side: Side,
         chain: Vec<CertificateDer<'static>>,
-        expires: SystemTime,
         used: &Arc<TlsConfig>,
     ) -> Result<Arc<Admission>, rustls::Error> {
-        let admission = self.shared.admissions.admit(side, chain, expires);
+        let admission = self.shared.admissions.admit(side, chain);
         // A reload during the handshake may have rechecked the open connections before this one was added, so it is rechecked here.
         let current = self.current();
         if !Arc::ptr_eq(&current, used) {
@@ -272,7 +271,7 @@ fn watch(shared: &Weak<CredentialsState>, loaded: Fingerprint) {
         }
         thread::sleep(POLL_INTERVAL);
         let Some(shared) = shared.upgrade() else { return };
-        let expired = shared.admissions.purge();
+        let expired = shared.admissions.purge(&shared.current());
         if expired > 0 {
             tracing::warn!(expired, "connections closed: peer certificates expired");
         }

@@ -19,7 +19,7 @@ const AUTHORITIES: &str = "ca.crt";
 const CERTIFICATE: &str = "tls.crt";
 /// The private key of this process.
 const KEY: &str = "tls.key";
-/// The permission of all users to read a file.
+/// The world-readable bit of a file mode.
 const READABLE_BY_ALL: u32 = 0o004;
 /// Maximum size of a file.
 const MAX_BYTES: u64 = 1024 * 1024;
@@ -46,7 +46,7 @@ pub enum CredentialsError {
         /// The reason. It may quote a name from a certificate, but no PEM text.
         problem: String,
     },
-    /// A name of another authority's certificates, or its role, is malformed.
+    /// An entry of the role table is a duplicate, or has a malformed subject or role.
     #[error(transparent)]
     BadName(#[from] BadEntry),
     /// The program has no crypto provider for TLS.

@@ -33,7 +33,7 @@ pub(in crate::transport) enum HandshakeError {
          server has to accept the connections of `Participant::incoming`"
     )]
     PlainTextParticipant,
-    /// The server has another role than expected.
+    /// The server's certificate does not name the expected role.
     #[error(transparent)]
     WrongServer(#[from] WrongServer),
     /// The peer has closed the connection without a reason.
@@ -54,7 +54,7 @@ impl HandshakeError {
     }
 }
 
-/// Whether a call was not sent because its caller and the server do not accept each other's certificate, or because the server
+/// Whether a call was not sent because the caller or the server rejected the other's certificate, or because the server
 /// speaks plain text. A retry does not help until one of them gets another certificate.
 pub fn certificate_refused(error: &(dyn std::error::Error + 'static)) -> bool {
     let mut cause = Some(error);
@@ -150,16 +150,13 @@ fn admit(
         .peer_certificates()
         .unwrap_or_default()
         .to_vec();
-    let certificate = chain
-        .first()
-        .ok_or(HandshakeError::Tls(Error::NoCertificatesPresented))?;
-    let certificate = certificate.clone();
-    let (principal, read) = used.principal_of(&certificate).map_err(HandshakeError::Tls)?;
     let admission = credentials
-        .admit(side, chain, read.expires(), used)
+        .admit(side, chain, used)
         .map_err(HandshakeError::Tls)?;
-    // Checked again, because a concurrent revocation may have rechecked the open connections before this one was added.
-    used.principal_of(&certificate).map_err(HandshakeError::Tls)?;
+    let leaf = admission.chain().first();
+    let leaf = leaf.ok_or(HandshakeError::Tls(Error::NoCertificatesPresented))?;
+    // Must follow the admission, because a concurrent revocation may have rechecked the open connections before this one was added.
+    let (principal, read) = used.principal_of(leaf).map_err(HandshakeError::Tls)?;
     Ok(TlsSocket {
         stream,
         admission,

@@ -56,12 +56,12 @@ impl Verifier {
         })
     }
 
-    /// Checks the chain of a peer, its own certificate first.
+    /// Checks the chain of a peer. The leaf certificate comes first in `chain`.
     pub(super) fn check(&self, side: Side, chain: &[CertificateDer<'_>]) -> Result<(), Error> {
         self.check_at(side, chain, UnixTime::now())
     }
 
-    /// As [`check`](Self::check), at another time.
+    /// As [`check`](Self::check), at the given time.
     pub(super) fn check_at(
         &self,
         side: Side,
