@@ -29,21 +29,21 @@ pub(crate) enum RetryFailure {
     Refused {
         reason: ErrorReason,
         message: String,
-        /// Whether an earlier attempt may have started something.
+        /// Whether an earlier attempt may have had an effect.
         may_have_started: bool,
         waited: Duration,
     },
     /// The call timed out, no node accepts connections from this client, or the call was made outside a tokio runtime.
     NoAnswer {
         reason: ErrorReason,
-        /// Whether an attempt may have started something. If not, each coordinator was unreachable or refused the call temporarily.
+        /// Whether an attempt may have had an effect. If not, each coordinator was unreachable or refused the call temporarily.
         may_have_started: bool,
         waited: Duration,
         last_error: String,
     },
 }
 
-/// Makes calls, with retries at other nodes.
+/// Makes calls, with retries and failover.
 #[derive(Clone)]
 pub(crate) struct Attempts {
     pub(crate) nodes: Nodes,
@@ -143,7 +143,7 @@ impl Attempts {
                     tracing::warn!(
                         coordinator = node.address(),
                         error = describe(&error),
-                        "a coordinator and this program do not accept each other's connections; failing over"
+                        "TLS or certificate mismatch with a coordinator; failing over"
                     );
                 }
             } else {
@@ -250,7 +250,7 @@ impl RetryFailure {
             ) => Self::Refused {
                 reason,
                 message: format!(
-                    "no coordinator accepted it within {waited:?}; the last error was: {last_error}"
+                    "no coordinator accepted the request within {waited:?}; the last error was: {last_error}"
                 ),
                 may_have_started: false,
                 waited,

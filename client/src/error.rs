@@ -215,7 +215,7 @@ pub enum Doom {
          not a participant, or a proxy answered"
     )]
     Unreported {
-        /// The error in the reply.
+        /// What is wrong with the branch report.
         problem: String,
     },
     /// A participant restarted after it had joined, and lost its work.

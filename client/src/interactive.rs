@@ -337,7 +337,7 @@ impl Progress {
     }
 }
 
-/// Adds the current trace, unless the application has done so.
+/// Adds the current trace context to the headers, unless the application has set one.
 fn continue_trace(headers: &mut HeaderMap) {
     if let Some(trace) = Span::current().context()
         && TraceContext::from_headers(headers).is_none()

@@ -41,9 +41,9 @@
 //! # Ok(()) }
 //! ```
 //!
-//! A retry is idempotent because it uses the same transaction id (R12), in the client and in the application. Store the id before
+//! A retry, whether by the client or by the application, is idempotent because it uses the same transaction id (R12). Store the id before
 //! the first call if the process must learn the outcome after a crash. A caller that cannot store an id, but has a natural key such
-//! as an order number, uses it as idempotency key: [`Client::submit_with_key`].
+//! as an order number, can use that as an idempotency key: [`Client::submit_with_key`].
 
 mod attempts;
 mod client;

@@ -113,13 +113,12 @@ impl Node {
         &self.address
     }
 
-    /// Notes that the node has accepted a call of this client.
     pub(crate) fn note_accepted(&self) {
         self.has_accepted.store(true, Ordering::Relaxed);
     }
 
-    /// Notes that the node has denied permission for a call. Returns whether the node seems to refuse every call of this client. That is
-    /// false for the first denial after an accepted call, because it may concern only that request.
+    /// Notes that the node has denied permission for a call. Returns whether the node seems to refuse every call of this client: false for
+    /// the first denial after an accepted call, because that denial may concern only one request.
     pub(crate) fn note_forbidden(&self) -> bool {
         !self.has_accepted.swap(false, Ordering::Relaxed)
     }

@@ -15,7 +15,7 @@ use crate::ClientError;
 use crate::node::Node;
 use crate::preference::Preference;
 
-/// A call that is cancelled sooner than this says nothing about its node.
+/// A call that is cancelled sooner than this causes no failover: its node may be healthy.
 const MIN_SUSPICIOUS_WAIT: Duration = Duration::from_millis(100);
 
 /// All nodes, with a preferred one.
@@ -105,7 +105,6 @@ impl Nodes {
         }
     }
 
-    /// The number of nodes.
     pub(crate) fn count(&self) -> usize {
         self.nodes.len()
     }

@@ -20,8 +20,8 @@ pub struct ClientOptions {
     /// Maximum backoff. Short, because a new leader is elected within about a second.
     pub longest_pause: Duration,
     /// Timeout of the voting phase, rounded up to milliseconds. None or zero selects the cluster's default
-    /// (`limits.voting_timeout_ms`). A value above the cluster's limit (`limits.longest_voting_timeout_ms`) is reduced to it, with
-    /// one log line.
+    /// (`limits.voting_timeout_ms`). The cluster caps the value at `limits.longest_voting_timeout_ms`; the client logs a warning the first
+    /// time that happens.
     pub voting_timeout: Option<Duration>,
 }
 

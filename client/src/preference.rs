@@ -32,7 +32,6 @@ impl Preference {
         }
     }
 
-    /// The addresses of all nodes.
     pub(crate) fn addresses(&self) -> &[String] {
         &self.addresses
     }
@@ -65,7 +64,7 @@ impl Preference {
             .compare_exchange(index, next, Ordering::Relaxed, Ordering::Relaxed);
     }
 
-    /// Prefers the leader that a node names.
+    /// Follows the leader hint in a node's answers, unless the hinted node is in its cooldown.
     pub(crate) fn follow(&self, answers: &v1::InitiatorAnswers) {
         let leader = &answers.leader_address;
         // This client may know the leader under a different address. Then the hint is ignored, and followers forward the calls.
