@@ -45,8 +45,8 @@ pub(crate) enum Command {
         #[command(subcommand)]
         command: Cert,
     },
-    /// Show all nodes and participants of a cluster, and what needs attention. The exit code is 0 if nothing does, 3 if something does, 4 if no
-    /// node leads, and 1 if no node answers.
+    /// Show all nodes and participants of a cluster, and what needs attention. The exit code is 0 if nothing does, 3 if something does, 4
+    /// if there is no leader, and 1 if no node answers.
     Status {
         /// Nodes of the cluster, as host:port. One of them has to answer.
         #[arg(default_value = ANY_NODE)]
@@ -68,7 +68,7 @@ pub(crate) enum Command {
         port: u16,
     },
     /// List the transactions that have not ended, the oldest first. The exit code is 3 if the list may be incomplete: the limit was
-    /// reached, the listing timed out, or no node leads.
+    /// reached, the listing timed out, or there is no leader.
     Transactions {
         /// Any node, as host:port.
         #[arg(long, default_value = ANY_NODE)]
@@ -109,7 +109,7 @@ pub(crate) enum Command {
         #[arg(long)]
         json: bool,
     },
-    /// Abort a transaction that waits for votes. A transaction with all its votes commits.
+    /// Abort a transaction that waits for votes. If the leader already has all Yes votes, it commits instead.
     Abort {
         /// The transaction.
         id: TransactionId,

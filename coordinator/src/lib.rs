@@ -39,7 +39,7 @@ pub use commands::{
 pub use config::{Config, ConfigError, LimitsConfig, RaftConfig, RetentionConfig, TlsConfig};
 pub use node::{
     ExportError, IdSource, IncomingConnections, Parts, RandomIds, RunError, export_metrics, run, run_from,
-    run_with,
+    run_with, watch_exporter,
 };
 pub use page::{LocalPage, PageError};
 pub use process::{

@@ -6,7 +6,7 @@ use tokio::time::Instant;
 use tonic::Status;
 use unanimo_proto::{ErrorReason, reason_of};
 
-/// The age from which a misdirected connection is replaced. Limits the rate of reconnects while an address stays wrong.
+/// The minimum age at which a misdirected connection is replaced. Limits the rate of reconnects while an address stays wrong.
 const RECONNECT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Whether the call reached the wrong process. A host name is resolved only for a new connection, so the existing one stays misdirected

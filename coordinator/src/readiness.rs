@@ -24,7 +24,7 @@ pub(crate) enum NotReady {
     Starting,
     #[error("this node is stopping")]
     Stopping,
-    #[error("this node has yet to become part of a cluster")]
+    #[error("this node has not formed or joined a cluster yet")]
     NotFormed,
     #[error("this node was elected, but a quorum has not confirmed its leadership yet")]
     NotConfirmed,
@@ -44,12 +44,12 @@ impl Readiness {
         }
     }
 
-    /// Marks the node as stopping, which ends its readiness.
+    /// Makes every later readiness check fail with `Stopping`.
     pub(crate) fn stop(&self) {
         self.stopping.cancel();
     }
 
-    /// Succeeds if this node leads and a majority has confirmed it, or if it hears from a leader to forward calls to.
+    /// Succeeds if this node is a leader that a quorum has confirmed, or has a live leader to forward calls to.
     pub(crate) fn check(&self) -> Result<(), NotReady> {
         if self.stopping.is_cancelled() {
             return Err(NotReady::Stopping);

@@ -1,7 +1,7 @@
 //! Brings a node that starts without data into a cluster, and refuses one that has lost its data (R11).
 //!
 //! **Forming.** The node polls all peers in its configuration. Once all have replied that they belong to no cluster either, it writes the
-//! `Waiting` marker and waits. When all nodes wait, the one with the lowest id forms the cluster, and its Raft contacts the others.
+//! `Waiting` marker and waits. When all nodes wait, the one with the lowest id forms the cluster and contacts the others through Raft.
 //!
 //! **Joining.** The node waits for the leader to confirm that its id was never used. A follower cannot confirm that, because it may not
 //! have applied the addition or removal of this id yet.
@@ -61,7 +61,7 @@ struct MemberReply {
     is_known: bool,
     /// This node has acknowledged log entries to the peer, so it has, or had, a log.
     has_confirmed: bool,
-    /// The peer leads and has applied all earlier decisions.
+    /// The peer is the leader and has applied all earlier decisions.
     leads: bool,
     leader: Option<(NodeId, String)>,
 }

@@ -46,7 +46,7 @@ pub enum BootstrapError {
         /// The peers' reports.
         problems: Vec<PeerError>,
     },
-    /// This node runs at the address of another one.
+    /// This node runs at the address that is configured for another node.
     #[error(
         "the configuration says that this is node {node}, but it runs at {address}, the address of node {other}. Correct \
          `node`, `listen` or `peers` in it"

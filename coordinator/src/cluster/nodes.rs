@@ -53,19 +53,19 @@ pub(crate) enum AddError {
     UnprovenLeadership(#[from] ProposeError),
     #[error(transparent)]
     BadAddress(#[from] BadAddress),
-    #[error("node {node} is not added, and its id stays free: {source}")]
+    #[error("node {node} was not added, and its id stays free: {source}")]
     NodeNotFound { node: NodeId, source: PeerError },
     #[error(
-        "node {node} is not added, and its id stays free: {address} already belongs to a cluster. A node joins with an \
+        "node {node} was not added, and its id stays free: {address} already belongs to a cluster. A node joins with an \
          empty folder and an id that was never used"
     )]
     NotNew { node: NodeId, address: String },
     #[error(
-        "node {node} is not added, and its id stays free: {address} answers, but this cluster's leader has not confirmed to it that it is \
+        "node {node} was not added, and its id stays free: {address} answers, but this cluster's leader has not told the node that it is \
          new. Start it with `join = true` and the nodes of this cluster as peers; see its log for the cause"
     )]
     NotReady { node: NodeId, address: String },
-    #[error("node {node} is a member, and does not run: {source}")]
+    #[error("node {node} is a member, but is not running: {source}")]
     NotRunning { node: NodeId, source: PeerError },
     #[error("cannot change the address of node {node}, which stays at {listed}: {source}")]
     NotMoved {

@@ -22,7 +22,7 @@ use crate::raft::{AddressMismatch, NodeId};
 
 /// Timeout of the `AddNode` call, during which the leader checks the node and changes the membership.
 const CALL_TIMEOUT: Duration = Duration::from_secs(30);
-/// Backoff between two calls.
+/// Initial backoff between `AddNode` calls.
 const MIN_BACKOFF: Duration = Duration::from_millis(500);
 const MAX_BACKOFF: Duration = Duration::from_secs(60);
 /// How often a node without a leader asks the other nodes at which address they list it.
@@ -79,7 +79,7 @@ impl OwnAddress {
                 Ok(()) => tracing::info!(
                     listed = mismatch.listed,
                     address,
-                    "the cluster lists this node's new address"
+                    "updated this node's address in the membership"
                 ),
                 Err(Refusal {
                     is_copy: true,
@@ -123,7 +123,7 @@ impl OwnAddress {
             .iter()
             .map(|(node, addresses)| self.listed_by(*node, addresses));
         let listings: Vec<String> = join_all(polled).await.into_iter().flatten().collect();
-        // The original, which is polled below, already counts as agreeing.
+        // Adds one vote for the original, whose agreement is checked below.
         let is_majority = |listed: &&String| {
             let agreeing = listings.iter().filter(|other| other == listed).count() + 1;
             agreeing * 2 > others.len() + 1
@@ -191,7 +191,9 @@ impl OwnAddress {
                 is_copy: reason_of(&refused) == Some(ErrorReason::Outdated),
                 reason: describe(&refused),
             }),
-            Err(_) => Err(Refusal::temporary(format!("no answer within {CALL_TIMEOUT:?}"))),
+            Err(_) => Err(Refusal::temporary(format!(
+                "AddNode timed out after {CALL_TIMEOUT:?}"
+            ))),
         }
     }
 }

@@ -64,7 +64,7 @@ pub enum PeerError {
 }
 
 impl PeerNode {
-    /// Does no IO.
+    /// Connects lazily, on the first call.
     pub(super) fn new(
         node: NodeId,
         address: impl Into<String>,
@@ -96,7 +96,7 @@ impl PeerNode {
                 return Err(PeerError::Foreign { address, reason });
             }
             Ok(Err(error)) => return Err(no_answer(with_causes(error.message().to_owned(), &error))),
-            Err(_) => return Err(no_answer(format!("no answer within {CALL_TIMEOUT:?}"))),
+            Err(_) => return Err(no_answer(format!("GetStatus timed out after {CALL_TIMEOUT:?}"))),
         };
         let process = reply.metadata().get(PROCESS);
         let process = process.and_then(|name| name.to_str().ok()?.parse().ok());

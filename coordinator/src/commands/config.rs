@@ -1,4 +1,4 @@
-//! `unanimo config`: checks a node's configuration, also against this machine, and shows the effective settings.
+//! `unanimo config`: validates a node's configuration, checks it against this machine, and shows the effective settings.
 
 use std::fs;
 use std::io;
@@ -36,7 +36,7 @@ impl ConfigCommand {
     ///
     /// # Errors
     ///
-    /// The configuration is not valid. The message has all problems.
+    /// The configuration is not valid. The message lists all problems.
     pub fn run(self) -> Result<String, ConfigError> {
         match self {
             Self::Check { file } => {
@@ -123,7 +123,7 @@ fn check_writable(folder: &Path) -> Option<String> {
     let (path, error) = needed.find_map(|(path, rights)| Some((path, access(path, rights).err()?)))?;
     let (shown, error) = (path.display(), io::Error::from(error));
     Some(format!(
-        "cannot write to {shown}: {error}; name another folder, or let the user of the node write to it"
+        "cannot write to {shown}: {error}; name another folder, or let the node's OS user write to it"
     ))
 }
 

@@ -11,7 +11,7 @@ use thiserror::Error;
 
 const PROGRAM: &str = "unanimo-messages";
 
-/// The commands that another program carries out.
+/// The commands that are delegated to `unanimo-messages`.
 #[derive(Clone, Debug, Subcommand)]
 pub enum MessagesCommand {
     /// Send the messages of a service's outbox to its broker: see `unanimo relay --help`.
@@ -30,7 +30,7 @@ pub struct PassedArguments {
     arguments: Vec<OsString>,
 }
 
-/// Why `unanimo-messages` does not run.
+/// Why `unanimo-messages` could not be started.
 #[derive(Debug, Error)]
 pub enum MessagesError {
     /// The program is not installed.

@@ -1,4 +1,4 @@
-//! The client of `unanimo.v1.Admin`: the commands of an operator to one node.
+//! The client of `unanimo.v1.Admin`: operator commands for a single node.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -59,7 +59,7 @@ pub enum OperatorError {
     },
     /// The node does not support the call.
     #[error(
-        "{address} does not know this command: it is no coordinator, or runs an earlier version, which needs an update"
+        "{address} does not support this command: it is not a coordinator, or runs an earlier version and needs an upgrade"
     )]
     Unsupported {
         /// The address that was called.
@@ -69,7 +69,7 @@ pub enum OperatorError {
     #[error("no node answers: {0}")]
     NoNode(String),
     /// The command needs the leader.
-    #[error("no node leads, so nothing was done: `unanimo status` shows what is missing")]
+    #[error("the cluster has no leader, so nothing was done: `unanimo status` shows the cause")]
     NoLeader,
     /// The command needs the leader, which other nodes reach but this machine does not. Holds the leader's id.
     #[error(
@@ -77,7 +77,7 @@ pub enum OperatorError {
     )]
     LeaderOutOfReach(u64),
     /// The transaction could not be aborted, because all members had prepared and it is committed.
-    #[error("transaction {0} is not aborted: all members had prepared, and it is committed")]
+    #[error("transaction {0} was not aborted: all members had prepared, and it is committed")]
     Committed(TransactionId),
     /// The node refused or did not answer.
     #[error("{address}: {message}")]
@@ -144,7 +144,8 @@ impl Operator {
                 with_causes(error.message().to_owned(), &error) + "; the outcome is unknown"
             }
             Ok(Err(error)) => with_causes(error.message().to_owned(), &error),
-            Err(_) => format!("no answer within {timeout:?}; the outcome is unknown"),
+            Err(_) if kind == CallKind::Query => format!("timed out after {timeout:?}"),
+            Err(_) => format!("timed out after {timeout:?}; the outcome is unknown"),
         };
         Err(OperatorError::Refused {
             address: self.address.clone(),
@@ -166,7 +167,7 @@ impl Operator {
         answer.unwrap_or_else(|_| {
             Err(OperatorError::Refused {
                 address: self.address.clone(),
-                message: format!("no answer within {QUERY_TIMEOUT:?}"),
+                message: format!("timed out after {QUERY_TIMEOUT:?}"),
             })
         })
     }
@@ -240,7 +241,7 @@ impl Operator {
             .await
     }
 
-    /// Aborts a transaction that waits for votes. The reply has the outcome, which may be committed.
+    /// Aborts a transaction that waits for votes. The reply has the decision, which may be Commit.
     pub(super) async fn abort_voting(
         &self,
         request: v1::AbortVotingRequest,
@@ -429,6 +430,16 @@ mod tests {
             let error = error.to_string();
             assert_eq!(error.ends_with("the outcome is unknown"), is_unknown, "{error}");
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_change_has_an_unknown_outcome_after_a_timeout() {
+        let silent = tower::service_fn(|_: Uri| pending::<io::Result<TokioIo<DuplexStream>>>());
+        let operator = operator(Endpoint::from_static("http://node").connect_with_connector_lazy(silent));
+        let query = operator.status().await.unwrap_err().to_string();
+        assert_eq!(query, "node:7101: timed out after 60s");
+        let change = operator.remove_node(2).await.unwrap_err().to_string();
+        assert_eq!(change, format!("{query}; the outcome is unknown"));
     }
 
     #[tokio::test(start_paused = true)]

@@ -172,7 +172,7 @@ pub(super) fn describe_settings(text: &mut String, status: &v1::GetStatusReply) 
     let off = match off.as_slice() {
         [] => String::new(),
         off => format!(
-            ": off are {}; run `unanimo upgrade finish` once all nodes run this version",
+            ", which lacks {}; run `unanimo upgrade finish` once all nodes run this version",
             off.join(", ")
         ),
     };
@@ -217,7 +217,7 @@ mod tests {
             for (from, name) in PROTECTIONS {
                 assert_eq!(text.contains(name), from.0 > level, "{name}: {text}");
             }
-            assert_eq!(text.contains("off are"), level < Level::HIGHEST.0, "{text}");
+            assert_eq!(text.contains("which lacks"), level < Level::HIGHEST.0, "{text}");
         }
     }
 

@@ -1,4 +1,4 @@
-//! A configuration that may have problems. Each check works on what is valid so far, so that one problem hides no other.
+//! A configuration under validation. Each check uses the values that are valid so far, so that one problem does not hide another.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;

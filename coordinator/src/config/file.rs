@@ -42,7 +42,7 @@ pub(super) struct Peer {
 }
 
 impl File {
-    /// Reads the text of a file. Reports and skips unreadable parts, so that they hide no other problem.
+    /// Parses the text of a file. Reports and skips malformed parts, so that they do not hide other problems.
     pub(super) fn read(text: &str) -> (Self, Findings) {
         let (mut table, errors) = DeTable::parse_recoverable(text);
         let mut findings = Findings::new(Sources::of_file(text, table.get_ref()));
@@ -109,7 +109,7 @@ fn remove_within(value: &mut Spanned<DeValue<'_>>, at: &Range<usize>) -> Option<
     within.or_else(|| is_here.then(String::new))
 }
 
-/// Replaces Rust's names of types in an error by words for operators.
+/// Replaces Rust type names in an error message with words that operators understand.
 fn replace_type_names(message: &str) -> String {
     ["usize", "u64", "u32"]
         .iter()

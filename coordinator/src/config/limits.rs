@@ -7,7 +7,7 @@ use unanimo_core::Limits;
 
 use super::findings::Findings;
 
-/// Bounds on the load of this node (R14). They may change while it runs.
+/// Limits on the load of this node (R14). They can be changed without a restart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct LimitsConfig {

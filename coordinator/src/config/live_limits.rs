@@ -1,7 +1,7 @@
 //! Reloads the limits of a running node. A thread polls the configuration file; while the file cannot be read or is not valid, the earlier
 //! limits stay in force.
 //!
-//! All other settings are read at the start only. If they change later, the node logs their names.
+//! All other settings are read only at startup. If they change later, the node logs their names.
 
 use std::collections::BTreeMap;
 use std::error::Error;

@@ -58,7 +58,7 @@ pub struct Config {
     pub log_format: LogFormat,
     /// The folder with all data of this node.
     pub data: PathBuf,
-    /// The nodes that form the cluster, this one included, and the address at which the others reach each.
+    /// The nodes that form the cluster, including this node, each with its advertised address.
     pub peers: BTreeMap<NodeId, String>,
     /// Whether this node waits to be added to an existing cluster with `unanimo add-node`, instead of forming a new one.
     pub join: bool,

@@ -34,7 +34,7 @@ pub(crate) fn other_certificate(found: &str, expected: &str) -> String {
     )
 }
 
-/// Reads the certificate of a node, and checks that it is for this one.
+/// Reads a node's certificate, and checks that it was issued for `node` of `cluster`.
 pub(crate) fn credentials_of_node(
     certificates: &Path,
     cluster: &ClusterId,

@@ -39,7 +39,7 @@ impl Default for RaftConfig {
 }
 
 impl RaftConfig {
-    /// The options of the journal of Raft's log.
+    /// The options of the journal that stores the Raft log.
     pub(crate) fn journal_options(&self) -> JournalOptions {
         let mut options = JournalOptions::new("raft log");
         options.segment_bytes = self.log_segment_mib * 1024 * 1024;
@@ -62,7 +62,7 @@ impl RaftConfig {
             findings.add("raft.election_max_ms", problem);
         }
         if !(8..=1024).contains(&self.log_segment_mib) {
-            // The largest entry has to fit.
+            // A segment has to be large enough for the largest log entry.
             let problem = format!("{} is not allowed; use 8 to 1024", self.log_segment_mib);
             findings.add("raft.log_segment_mib", problem);
         }

@@ -127,7 +127,7 @@ mod tests {
             (format!("{uri}role = \"node\""), Some("a role and a name")),
             (
                 "[[roles]]\nsubject = \"billing\"\nrole = \"node\"\nname = \"1\"".to_owned(),
-                Some("\"billing\" is no subject"),
+                Some("\"billing\" is not a valid subject"),
             ),
         ] {
             match (read(&text), reason) {

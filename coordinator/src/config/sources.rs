@@ -30,7 +30,7 @@ pub(super) struct Sources {
     replaced: Vec<ReplacedSetting>,
 }
 
-/// A value of the file that has no effect, because the environment has another one.
+/// A value in the file that an environment variable overrides.
 #[derive(Clone, Debug)]
 pub(crate) struct ReplacedSetting {
     line: usize,
@@ -94,7 +94,6 @@ impl Sources {
         &self.replaced
     }
 
-    /// The source of a value.
     pub(super) fn of(&self, key: &str) -> Source {
         match (self.known.get(key), self.nearest(key)) {
             (Some(source), _) => *source,

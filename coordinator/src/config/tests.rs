@@ -16,7 +16,7 @@ fn refused(text: &str) -> String {
 }
 
 fn sample_with(from: &str, to: &str) -> String {
-    assert!(SAMPLE.contains(from), "the sample has {from}");
+    assert!(SAMPLE.contains(from), "the sample configuration lacks {from}");
     SAMPLE.replace(from, to)
 }
 
@@ -221,7 +221,7 @@ name = "billing"
         assert!(error.contains(&format!("\n  {problem}")), "{problem}: {error}");
     }
     assert_eq!(error.lines().count(), expected.len() + 1, "{error}");
-    // A mistake in the syntax hides no bad value, and does not make other keys seem to be missing.
+    // A syntax error does not hide invalid values, and does not cause other keys to be reported as missing.
     let error = refused("cluster = demo\nlisten = \"7101\"\n[[peers\n");
     for problem in ["\n  line 1: ", "\n  line 2, key listen: ", "\n  line 3: "] {
         assert!(error.contains(problem), "{problem}: {error}");

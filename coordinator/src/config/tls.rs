@@ -44,9 +44,7 @@ impl TlsConfig {
     pub(super) fn new(certificates: Option<PathBuf>, setting: Option<TlsMode>) -> Result<Self, String> {
         match (certificates, setting) {
             (None, None) => Ok(Self::Off),
-            (None, Some(_)) => {
-                Err("name the folder with this node's certificate, too (key certificates)".to_owned())
-            }
+            (None, Some(_)) => Err("TLS needs a certificate; name its folder (key certificates)".to_owned()),
             (Some(certificates), setting) => Ok(Self::On {
                 certificates,
                 plain_text: match setting {

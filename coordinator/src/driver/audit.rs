@@ -28,7 +28,7 @@ pub(crate) enum CommandFailure<'a> {
     /// The command may have been carried out. Always recorded.
     Unknown(&'a str),
     Refused(&'a str),
-    /// The caller's role does not allow it.
+    /// The caller's role does not allow the command.
     Forbidden(&'a str),
     /// The caller has no certificate, and needs one. This failure is logged but not recorded, because any program that reaches the port
     /// could fill the trail.
@@ -124,7 +124,7 @@ impl Driver {
         }))
     }
 
-    /// Adds an entry to the trail, if this node leads.
+    /// Adds an entry to the trail, if this node is the leader.
     pub(crate) async fn record_command(&self, entry: AuditEntry) -> Result<(), SettingError> {
         let shared = &self.shared;
         shared.leader_term()?;
@@ -186,7 +186,7 @@ impl Driver {
 }
 
 impl DriverState {
-    /// Refuses entries below [`Level::AUDIT`], because a node of an earlier version stops at an entry that it does not know.
+    /// Fails while the cluster's level is below [`Level::AUDIT`], because a node of an earlier version stops at an unknown log entry.
     pub(super) fn check_audit_level(&self) -> Result<(), SettingError> {
         let level = self.level();
         if level < Level::AUDIT {

@@ -44,7 +44,7 @@ const WITHOUT_RECOVERY: &str = "the participants of a lost cluster cannot be acc
 /// Why a setting of the cluster was not changed.
 #[derive(Clone, Debug, Error)]
 pub(crate) enum SettingError {
-    /// The leader refused, or does not know the result.
+    /// The leader refused the change, or its outcome is unknown.
     #[error(transparent)]
     Driver(#[from] DriverError),
     /// The task that raises the level failed or timed out, so the level may have changed.
@@ -55,7 +55,7 @@ pub(crate) enum SettingError {
     UnreachableMembers(String),
     /// Not all members support the level.
     #[error(
-        "{0}: first upgrade these nodes to this version, which speaks level {highest}; nothing was changed",
+        "{0}: first upgrade these nodes to this version, which supports level {highest}; nothing was changed",
         highest = Level::HIGHEST
     )]
     UnsupportedLevel(String),
@@ -66,7 +66,7 @@ pub(crate) enum SettingError {
         Level::FIRST
     )]
     NoSettings,
-    /// The cluster has no audit trail and no revoked certificates yet.
+    /// The cluster's level does not support the audit trail or certificate revocation.
     #[error(
         "the cluster is at level {0}, and this needs level {needed}: run `unanimo upgrade finish` once all nodes run this version. \
          Until then each node only logs the commands that it receives",
@@ -85,7 +85,6 @@ pub(crate) enum SettingError {
          undo revocations that `unanimo audit` lists; nothing was changed"
     )]
     TooManyRevoked(usize),
-    /// There is no revocation to undo.
     #[error("certificate {0} is not revoked; nothing was changed")]
     NotRevoked(SerialNumber),
     /// A cluster cannot replace itself.
@@ -94,9 +93,8 @@ pub(crate) enum SettingError {
     )]
     OwnIdentity(ClusterIdentity),
     /// The value is out of range.
-    #[error("a retention window of {0}; nothing was changed")]
+    #[error("invalid retention window in seconds: {0}; nothing was changed")]
     Window(String),
-    /// The participant has yet to acknowledge a decision.
     #[error(
         "participant {participant} has yet to acknowledge decisions, such as that of transaction {transaction}: run it until `unanimo \
          transactions --participant {participant}` lists none, or these transactions stay open; nothing was changed. If its data is lost, \
@@ -198,7 +196,7 @@ impl DriverState {
     /// Applies changed settings to this node.
     fn apply_settings(&self, applied: Option<CommandResult>) -> Option<Settings> {
         let Some(CommandResult::Configured(settings)) = applied else {
-            unreachable!("a setting was proposed, the table applied {applied:?}")
+            unreachable!("unexpected result of a setting change: {applied:?}")
         };
         self.participants.identify(settings);
         settings
@@ -252,7 +250,7 @@ impl DriverState {
             };
             tracing::warn!(
                 %level, off,
-                "the cluster is at the level of an earlier version; run `unanimo upgrade finish` once all nodes run this one"
+                "the cluster is at the level of an earlier version; run `unanimo upgrade finish` once all nodes run this version"
             );
         }
     }
@@ -264,7 +262,7 @@ fn highest(members: &[Member]) -> Result<Level, SettingError> {
         .iter()
         .filter(|member| member.highest_level < Level::HIGHEST);
     let behind: Vec<String> = behind
-        .map(|member| format!("{} speaks up to level {}", member.node, member.highest_level))
+        .map(|member| format!("{} supports up to level {}", member.node, member.highest_level))
         .collect();
     match behind.is_empty() {
         true => Ok(Level::HIGHEST),

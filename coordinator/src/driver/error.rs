@@ -12,10 +12,10 @@ use crate::raft::ProposeError;
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub(crate) enum DriverError {
     /// This node is not the leader, is not yet ready, or has no recent confirmation from a majority; nothing was started.
-    #[error("this node does not lead the cluster")]
+    #[error("this node is not the leader")]
     NotLeader,
     /// This node is stopping; nothing was started.
-    #[error("this node is stopping and transfers its leadership; retry")]
+    #[error("this node is stopping and transferring its leadership; retry")]
     HandingOver,
     /// The outcome of a proposal is unknown: the decision may have been recorded.
     #[error("leadership lost before the decision was known; outcome unknown, retry")]
@@ -32,7 +32,7 @@ pub(crate) enum DriverError {
     },
     /// Too many retried requests are waiting for the outcomes of active transactions (R14). The transactions themselves continue.
     #[error(
-        "the transaction is active, and {calls} calls with {bytes} bytes of operations wait for the outcomes of repeated requests; outcome \
+        "the transaction is active, and {calls} calls with {bytes} bytes of operations wait for the outcomes of retried requests; outcome \
          unknown, retry"
     )]
     TooManyRepeated { calls: usize, bytes: usize },
@@ -46,7 +46,7 @@ pub(crate) enum DriverError {
     UnknownParticipant { participant: ParticipantId },
     /// The id belongs to another request (R12).
     #[error(
-        "transaction {transaction} belongs to another request: its hash is {stored}, this one's is {asked}"
+        "transaction {transaction} belongs to another request: the stored hash is {stored}, but this request's is {asked}"
     )]
     Mismatch {
         transaction: TransactionId,
@@ -78,7 +78,7 @@ pub(crate) enum DriverError {
     /// The command does not fit into one log entry. The limits on members and names keep decisions far smaller.
     #[error("a log entry of {bytes} bytes exceeds the limit of {limit}")]
     TooLarge { bytes: usize, limit: usize },
-    /// The limit on registered participants is reached, and this one is new (R14).
+    /// The limit on registered participants is reached, and this participant is new (R14).
     #[error(
         "participant {participant} was not registered: the limit of {limit} participants is reached. `unanimo status` lists them. If all \
          names are in use, increase limits.participants on every node"

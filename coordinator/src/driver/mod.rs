@@ -64,7 +64,7 @@ pub(crate) struct Driver {
 /// State for handling registrations, inquiries and operator commands. Transaction tasks do not need it.
 struct RequestState {
     pending_registrations: PendingRegistrations,
-    doubts: InDoubtTransactions,
+    in_doubt: InDoubtTransactions,
     versions: ParticipantVersions,
     backups: Backups,
     auditor: Auditor,
@@ -89,7 +89,7 @@ impl Driver {
             .spawn(shared.replica.watched("the leader task", leading));
         let requests = Arc::new(RequestState {
             pending_registrations: PendingRegistrations::default(),
-            doubts: InDoubtTransactions::default(),
+            in_doubt: InDoubtTransactions::default(),
             versions: ParticipantVersions::default(),
             backups: Backups::default(),
             auditor: Auditor::new(),
@@ -120,7 +120,7 @@ impl Driver {
         self.shared.participants.health(participant)
     }
 
-    /// Marks participants as healthy some time after a missed vote, if they acknowledge decisions and miss no other vote. To be called
+    /// Marks participants as healthy once their last missed vote has expired, if they have since acknowledged a decision. To be called
     /// every second.
     pub(crate) fn expire_missed_votes(&self) {
         self.shared.participants.expire_missed_votes();
@@ -136,7 +136,6 @@ impl Driver {
         self.shared.recent_decisions.ended(self.shared.time.wall_clock())
     }
 
-    /// The limits in force.
     pub(crate) fn limits(&self) -> LimitsConfig {
         self.shared.usage.limits()
     }

@@ -24,7 +24,7 @@ impl Driver {
     /// Notes the version of a registered participant.
     pub(crate) fn note_version(&self, participant: ParticipantId, version: Option<&str>) {
         let mut versions = self.requests.versions.lock();
-        // Removed participants are not deleted here, so the map may be full of them. Live participants report their version again.
+        // Clears a full map, because nothing else evicts removed participants. Live participants report their version again.
         if versions.len() >= MAX_VERSIONS {
             versions.clear();
         }

@@ -18,7 +18,7 @@ pub(super) struct PendingRegistrations(AtomicUsize);
 struct PendingRegistration<'a>(&'a AtomicUsize);
 
 impl PendingRegistrations {
-    /// Counts one more new participant. Returns the number including it.
+    /// Counts one more new participant. Returns its guard and the updated count.
     fn admit(&self) -> (PendingRegistration<'_>, usize) {
         let before = self.0.fetch_add(1, Ordering::SeqCst);
         (PendingRegistration(&self.0), before + 1)
@@ -70,7 +70,7 @@ impl Driver {
                  participant name and an empty data folder"
             ))),
             CommandResult::Outdated { known } => Err(DriverError::Outdated(format!(
-                "participant {participant} at {} starts as {} with its journal at {}, but the cluster has seen {} and {} of it at {}: \
+                "participant {participant} at {} starts as {} with its journal at {}, but the cluster has seen {} and {} from {}: \
                  {}",
                 offered.addresses,
                 offered.witness.generation,
@@ -80,7 +80,7 @@ impl Driver {
                 known.addresses,
                 why_outdated(&known.addresses, &offered.addresses),
             ))),
-            other => unreachable!("a registration was proposed, the table applied {other:?}"),
+            other => unreachable!("unexpected result of a registration: {other:?}"),
         }
     }
 
@@ -141,8 +141,8 @@ fn why_outdated(known: &Addresses, offered: &Addresses) -> String {
 }
 
 impl DriverState {
-    /// Refuses a kind of addresses that the cluster's level does not support, because a node of an earlier version would apply the
-    /// registration without them.
+    /// Refuses a variant of `Addresses` that the cluster's level does not support, because a node of an earlier version would apply the
+    /// registration without its addresses.
     fn check_level(&self, participant: &ParticipantId, addresses: &Addresses) -> Result<(), DriverError> {
         let level = self.level();
         if level < addresses.level() {

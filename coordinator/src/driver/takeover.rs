@@ -12,13 +12,13 @@ use crate::raft::{Leadership, Replica};
 
 /// Interval of the leader's quorum check.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
-/// Pause between two sweeps of the table for unacknowledged decisions that no task delivers. A sweep reads one page per quorum check, to
-/// bound its cost. It skips the pauses after a takeover, and when a member becomes reachable again.
+/// Delay between two sweeps of the table for unacknowledged decisions that no task delivers. A sweep reads one page per quorum check, to
+/// bound its cost. It skips the delays after a takeover, and when a member becomes reachable again.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(2);
 /// Records in a page.
 const PAGE: usize = 256;
 
-/// Leads in every term in which this node is elected, until the driver is dropped.
+/// Runs the takeover, the sweep and retention in every term in which this node is elected, until the driver is dropped.
 pub(super) async fn lead_whenever_elected(weak: Weak<DriverState>, quorum_timeout: Duration) {
     let Some(mut leadership) = weak.upgrade().map(|shared| shared.replica.leadership()) else {
         return;
@@ -75,9 +75,9 @@ async fn lead(
             return;
         }
         if Instant::now() >= next_page {
-            let pause = sweep.next_page(&shared, term).await;
-            next_page = Instant::now() + pause;
-            if pause.is_zero() {
+            let delay = sweep.next_page(&shared, term).await;
+            next_page = Instant::now() + delay;
+            if delay.is_zero() {
                 // Checks the leadership before the next page.
                 continue;
             }
@@ -88,7 +88,7 @@ async fn lead(
         tokio::select! {
             changed = leadership.changed() => if changed.is_err() { return },
             () = sweep_due.notified() => {
-                sweep.skip_pauses();
+                sweep.skip_delays();
                 next_page = Instant::now();
             }
             () = sleep(CHECK_INTERVAL) => {}
@@ -106,7 +106,7 @@ fn has_quorum(replica: &Replica, timeout: Duration) -> bool {
 struct Sweep {
     /// The end of the last page; none at the start of a pass.
     after: Option<TransactionId>,
-    /// The number of passes without pauses, including the current one.
+    /// The number of passes without delays, including the current one.
     urgent_passes: u8,
 }
 
@@ -118,13 +118,13 @@ impl Sweep {
         }
     }
 
-    /// Skips the pauses in this pass and the next, because the decisions of a member that is reachable again may be anywhere in the table.
-    fn skip_pauses(&mut self) {
+    /// Skips the delays in this pass and the next, because the decisions of a member that is reachable again may be anywhere in the table.
+    fn skip_delays(&mut self) {
         self.urgent_passes = 2;
     }
 
     /// Resumes delivery for one page of decisions, left by an earlier leader or deferred because a member was unreachable. Returns the
-    /// pause before the next page. The cursor is kept even if a page is cut short, so that the first decisions cannot starve later ones.
+    /// delay before the next page. The cursor is kept even if a page is cut short, so that the first decisions cannot starve later ones.
     async fn next_page(&mut self, shared: &Arc<DriverState>, term: u64) -> Duration {
         let page = match shared.replica.unended_async(self.after, PAGE).await {
             Ok(page) => page,

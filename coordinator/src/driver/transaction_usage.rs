@@ -13,7 +13,7 @@ pub(crate) struct TransactionUsage {
     active: AtomicUsize,
     /// Transactions that are voting or deciding, limited by `limits.in_flight` and `limits.in_flight_mib`.
     in_flight: Usage,
-    /// Number of transactions without a proposed decision, a part of `in_flight`.
+    /// Number of transactions without a proposed decision, a subset of `in_flight`.
     voting: AtomicUsize,
     /// Transactions in flight with overdue votes. They may last until the voting deadline, so they are counted separately and do not crowd
     /// out transactions with other members.
@@ -42,7 +42,6 @@ impl TransactionUsage {
         }
     }
 
-    /// The limits in force.
     pub(super) fn limits(&self) -> LimitsConfig {
         self.limits.get()
     }

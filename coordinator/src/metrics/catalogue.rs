@@ -91,7 +91,7 @@ const ALL: [Metric; 38] = {
             IS_LEADER,
             Gauge,
             Unit::Count,
-            "1 if this node leads and takes transactions, else 0.",
+            "1 if this node is the leader and accepts transactions, else 0.",
         ),
         metric(
             LEADER_KNOWN,
@@ -175,7 +175,7 @@ const ALL: [Metric; 38] = {
             RELOADS_FAILED,
             Counter,
             Unit::Count,
-            "Changes of the certificate folder that could not be used.",
+            "Failed reloads of the certificate folder.",
         ),
         metric(
             PLAIN_TEXT_ACCEPTED,
@@ -247,7 +247,7 @@ const ALL: [Metric; 38] = {
             VOTE_TIME,
             Histogram,
             Unit::Seconds,
-            "From this leader's request to the participant's vote, without retries.",
+            "Time from this leader's Prepare until the participant's vote, without retries.",
         ),
         metric(
             OVERDUE_VOTES,
@@ -259,7 +259,7 @@ const ALL: [Metric; 38] = {
             WAITING_DECISIONS,
             Gauge,
             Unit::Count,
-            "Decisions that wait here until the participant can take them.",
+            "Decisions that wait here because the participant is unreachable or its delivery window is full.",
         ),
     ]
 };

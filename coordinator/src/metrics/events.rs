@@ -129,7 +129,7 @@ pub(crate) fn record_decision_time(decision: &Decision, time: Duration) {
     histogram!(DECISION_TIME, "outcome" => decision.outcome()).record(time);
 }
 
-/// Records a forced write of Raft's log.
+/// Records the duration of a forced write of Raft's log.
 pub(crate) fn record_log_sync(time: Duration) {
     histogram!(LOG_SYNC_TIME).record(time);
 }
@@ -176,7 +176,7 @@ pub(crate) enum IgnoredReply {
     /// It names another participant, cluster or transaction.
     WrongSender,
     Malformed,
-    /// It comes from another generation than the registered one (R11).
+    /// It comes from a generation other than the registered one (R11).
     OtherGeneration,
     /// The participant has restarted since it voted (R11).
     Superseded,
@@ -193,7 +193,6 @@ impl IgnoredReply {
     }
 }
 
-/// Counts ignored replies.
 pub(crate) fn count_ignored_replies(reply: Reply, why: IgnoredReply, count: usize) {
     counter!(REPLIES_REFUSED, "reply" => reply.label(), "reason" => why.label()).increment(count as u64);
 }

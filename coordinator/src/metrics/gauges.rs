@@ -91,7 +91,7 @@ impl ParticipantGauges {
     }
 }
 
-/// The number of decisions that wait until a participant can take them.
+/// The number of decisions that wait for a permit from a participant's delivery window.
 pub(crate) type WaitingDecisions = Gauge;
 
 pub(crate) fn waiting_decisions(participant: &ParticipantId) -> WaitingDecisions {

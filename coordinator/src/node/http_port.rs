@@ -1,6 +1,6 @@
 //! The HTTP port of a process: metrics for Prometheus, and liveness and readiness probes.
 
-use std::future::ready;
+use std::future::{pending, ready};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,7 +28,7 @@ const BUCKETS: [f64; 15] = [
 const UPKEEP_INTERVAL: Duration = Duration::from_secs(5);
 /// Limit of open connections. Separate from that of the gRPC port, so that an overloaded node can still be observed.
 const MAX_CONNECTIONS: usize = 64;
-/// Bucket bounds for the votes of each participant. They are few, because there may be thousands of participants.
+/// Bucket bounds for each participant's vote latency. They are few, because there may be thousands of participants.
 const VOTE_BUCKETS: [f64; 4] = [0.01, 0.1, 1.0, 10.0];
 
 /// The metrics cannot be served.
@@ -75,6 +75,18 @@ pub(super) async fn export(
     Ok(AbortOnDropHandle::new(tokio::spawn(serve(
         acceptor, metrics, readiness,
     ))))
+}
+
+/// Completes with the reason if the exporter's task panics. The process then has to exit, because histograms grow without bound unless they
+/// are compacted.
+pub async fn watch_exporter(exporter: Option<&mut AbortOnDropHandle<()>>) -> String {
+    if let Some(exporter) = exporter
+        && let Err(error) = exporter.await
+        && error.is_panic()
+    {
+        return format!("the metrics exporter failed: {error}");
+    }
+    pending().await
 }
 
 async fn serve(mut acceptor: Acceptor, metrics: PrometheusHandle, readiness: ReadinessCheck) {

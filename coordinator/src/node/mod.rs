@@ -30,7 +30,7 @@ use crate::readiness::{Readiness, ReadinessSlot};
 pub use error::RunError;
 use handover::hand_over;
 use http_port::export;
-pub use http_port::{ExportError, export_metrics};
+pub use http_port::{ExportError, export_metrics, watch_exporter};
 use observer::observe;
 pub use parts::Parts;
 pub use server::IncomingConnections;
@@ -75,7 +75,7 @@ fn run_boxed(
                 source,
             })?;
         let readiness = ReadinessSlot::default();
-        let _exporter = match config.metrics_address {
+        let exporter = match config.metrics_address {
             Some(address) => {
                 let readiness = readiness.clone();
                 Some(export(address, Arc::new(move || readiness.check())).await?)
@@ -90,7 +90,7 @@ fn run_boxed(
         if let Some(Err(error)) = file.map(|file| limits.follow(file)) {
             tracing::warn!(%error, "cannot watch the configuration file; limit changes require a restart");
         }
-        run_node((config, limits), parts, incoming, readiness, shutdown).await
+        run_node((config, limits), parts, incoming, readiness, exporter, shutdown).await
     })
 }
 
@@ -103,7 +103,15 @@ pub async fn run_with(
 ) -> Result<(), RunError> {
     let (incoming, readiness) = (Box::new(incoming), ReadinessSlot::default());
     let limits = LiveLimits::new(config.limits);
-    run_node((config, limits), parts, incoming, readiness, Box::pin(shutdown)).await
+    run_node(
+        (config, limits),
+        parts,
+        incoming,
+        readiness,
+        None,
+        Box::pin(shutdown),
+    )
+    .await
 }
 
 async fn run_node(
@@ -111,6 +119,7 @@ async fn run_node(
     mut parts: Parts,
     incoming: Box<dyn IncomingConnections>,
     slot: ReadinessSlot,
+    mut exporter: Option<AbortOnDropHandle<()>>,
     shutdown: BoxFuture<'static, ()>,
 ) -> Result<(), RunError> {
     let (replica, raft) = Replica::start(replica_options(&config), parts.replica_parts()).await?;
@@ -140,7 +149,7 @@ async fn run_node(
     let nodes = ClusterNodes::new(local.clone(), replica.clone(), parts.connector.clone());
     let readiness = Readiness::new(replica.clone(), driver.clone());
     slot.fill(readiness.clone());
-    // A node with data resumes; a new one is admitted by the bootstrap.
+    // A node with data counts as admitted; a new one is admitted by the bootstrap.
     let admitted = Arc::new(AtomicBool::new(replica.is_formed()));
     let stopping = CancellationToken::new();
     let services = Services {
@@ -172,7 +181,11 @@ async fn run_node(
 
     let (folder, connector) = (parts.folder.clone(), parts.connector.clone());
     let bootstrap = Bootstrap::new(local, &config, replica.clone(), folder, connector, admitted);
-    let result = until_stopped(&replica, bootstrap, shutdown).await;
+    let result = tokio::select! {
+        biased;
+        result = until_stopped(&replica, bootstrap, shutdown) => result,
+        reason = watch_exporter(exporter.as_mut()) => Err(RunError::Panicked(reason)),
+    };
     node.stop(result).await
 }
 
@@ -201,7 +214,7 @@ impl Node {
         drop(self.background);
         self.driver.stop(timeout).await;
         self.replica.shutdown().await;
-        // Connections that stay open do not keep the process alive.
+        // Waits with a timeout, so that open connections cannot keep the process alive.
         match tokio::time::timeout(timeout, self.server).await {
             Ok(Ok(served)) => result.and(served.map_err(RunError::from)),
             Ok(Err(_)) | Err(_) => result,
@@ -230,7 +243,8 @@ fn warn_about_plain_text(config: &Config) {
 
 fn replica_options(config: &Config) -> ReplicaOptions {
     let mut options = ReplicaOptions::new(config.cluster.clone(), config.node, config.address().to_owned());
-    // A node that has lost its disk must not vote or acknowledge as if it were new: the bootstrap admits it.
+    // A node that has lost its disk must not vote or acknowledge as if it were new, so an empty node refuses Raft messages until the
+    // bootstrap admits it.
     options.answer_when_new = false;
     options.peers.clone_from(&config.peers);
     options.heartbeat_ms = config.raft.heartbeat_ms;
@@ -263,5 +277,41 @@ async fn until_stopped(
             None => RunError::StorageFailed("the replica was dropped".to_owned()),
         }),
         error = bootstrap.run() => Err(error.into()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tempfile::TempDir;
+    use tonic::transport::server::TcpIncoming;
+
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_node_exits_with_the_reason_when_its_exporter_panics() {
+        let folder = TempDir::new().unwrap();
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        let text = format!(
+            "cluster = \"test\"\nnode = 1\nlisten = \"{address}\"\ndata = \"{}\"\n\
+             [[peers]]\nnode = 1\naddress = \"{address}\"\n[raft]\nlog_segment_mib = 8\n",
+            folder.path().join("data").display()
+        );
+        let config = Config::parse(&text, &folder.path().join("node.toml")).unwrap();
+        let (parts, limits) = (Parts::real(&config).unwrap(), LiveLimits::new(config.limits));
+        let exporter: JoinHandle<()> = tokio::spawn(async { panic!("injected panic") });
+        let running = Box::pin(run_node(
+            (config, limits),
+            parts,
+            Box::new(TcpIncoming::from(listener)),
+            ReadinessSlot::default(),
+            Some(AbortOnDropHandle::new(exporter)),
+            Box::pin(std::future::pending::<()>()),
+        ));
+        let ended = tokio::time::timeout(Duration::from_secs(60), running).await;
+        let error = ended.unwrap().unwrap_err().to_string();
+        for expected in ["the metrics exporter", "injected panic", "Start it again"] {
+            assert!(error.contains(expected), "{error}");
+        }
     }
 }

@@ -102,7 +102,7 @@ impl Peers {
     }
 }
 
-/// The last cluster time, and when this node first saw it. None before the first one.
+/// The last cluster time, and when this node first saw it. None until the cluster has a time.
 #[derive(Default)]
 struct LastClusterTime(Option<(Timestamp, Instant)>);
 
@@ -130,7 +130,7 @@ fn gauges(
     let (load, ages) = (driver.load(), driver.ages());
     let space = disk.latest();
     let last_log = status.last_log.unwrap_or_default();
-    // A table that cannot be read stops the node, which logs the reason.
+    // Ignores a read error: such an error stops the node, which logs the reason.
     let horizon = driver.horizon().unwrap_or_default();
     let watermark_age = (horizon != Default::default()).then(|| {
         let watermark = horizon.watermark.timestamp();

@@ -29,7 +29,7 @@ pub(super) struct Feed {
 struct CollectedStatus {
     /// The time of the collection, and its data as JSON or its error.
     latest: Option<(Instant, Result<Bytes, String>)>,
-    /// The nodes that answered last. Empty if none did.
+    /// The nodes that answered in the latest collection. Empty if none did.
     answering: Vec<String>,
     /// Whether one of the answering nodes was the leader.
     has_leader: bool,
@@ -71,8 +71,8 @@ impl Feed {
     async fn collect(&self, collected: &mut CollectedStatus) -> Result<Bytes, String> {
         let mut nodes = std::mem::take(&mut collected.answering);
         if !std::mem::take(&mut collected.has_leader) {
-            // Without a leader, also queries the configured nodes, because another cluster may have replaced the shown one, and all known
-            // nodes, because the configured ones may have been removed.
+            // Without a leader, also queries the configured nodes (another cluster may have replaced the displayed one) and all known nodes
+            // (the configured ones may have been removed).
             for node in collected.known.iter().chain(&self.nodes) {
                 if !nodes.contains(node) {
                     nodes.push(node.clone());

@@ -2,8 +2,8 @@
 //!
 //! The page has the same access control as the operator commands. Every [node](NodePage) serves it to operators beside its gRPC services,
 //! and checks the certificate of the browser. With [`unanimo page`](LocalPage) the browser needs none: the command queries the nodes with
-//! its own certificate, and serves the page on loopback at an address that others cannot guess. The port of the metrics does not serve the
-//! page, because it does not authenticate callers.
+//! its own certificate, and serves the page on loopback at an address that others cannot guess. The metrics port does not authenticate
+//! callers, so it does not serve the page.
 
 mod decision_history;
 mod feed;
@@ -74,7 +74,7 @@ fn document() -> Response<Full<Bytes>> {
     response
 }
 
-/// A response that browsers do not cache, do not interpret as another type, and do not give to other sites.
+/// A response whose headers forbid caching, MIME sniffing, referrers and cross-origin reads.
 fn response(status: StatusCode, kind: &'static str, body: impl Into<Bytes>) -> Response<Full<Bytes>> {
     let mut response = Response::new(Full::new(body.into()));
     *response.status_mut() = status;

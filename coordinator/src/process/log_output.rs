@@ -157,7 +157,7 @@ fn write_all(entries: &Receiver<QueueEntry>, lost: &AtomicU64, mut output: impl 
     for entry in entries {
         match entry {
             QueueEntry::Line(_) | QueueEntry::LastLine(_) if has_ended => {}
-            // An error cannot be reported anywhere, and the next line may succeed.
+            // Ignores a write error: there is nowhere to report it, and the next write may succeed.
             QueueEntry::Line(line) => _ = output.write_all(&line),
             QueueEntry::LastLine(line) => {
                 let _ = output.write_all(&line);
@@ -203,7 +203,7 @@ mod tests {
 
     impl Write for BlockingWriter {
         fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-            // Succeeds once the test has dropped its end.
+            // Succeeds once the test has dropped the sender.
             self.results.recv().unwrap_or(Ok(()))?;
             self.written.lock().unwrap().extend_from_slice(bytes);
             Ok(bytes.len())

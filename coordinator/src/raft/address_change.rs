@@ -1,4 +1,4 @@
-//! Detects that this node serves at another address than the membership lists, and finds the addresses of the other voters.
+//! Detects that this node's address differs from the one in the membership, and finds the addresses of the other voters.
 
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::metrics::RaftServerMetrics;
@@ -9,13 +9,13 @@ use super::network::stale_copy::replaces;
 use super::replica::Replica;
 use super::types::NodeId;
 
-/// The membership lists this node at another address than its configured one.
+/// The membership lists this node at an address other than its configured one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct AddressMismatch {
     pub(crate) listed: String,
     pub(crate) this_node_leads: bool,
     /// Addresses of the other voters, the leader's first. All are listed, because a new leader calls this node at its old address, so this
-    /// node may not know who leads.
+    /// node may not know the leader.
     pub(crate) others: Vec<String>,
 }
 

@@ -14,12 +14,12 @@ use super::table::layout::{KEY_BYTES, REGISTRATION_BYTES, SMALL_BYTES};
 pub(super) const MAX_APPEND_BYTES: usize = unanimo_proto::transport::MAX_MESSAGE_BYTES / 2;
 /// Entries are applied in one batch until their changes exceed this.
 pub(super) const SHARED_BATCH_BYTES: usize = 1024 * 1024;
-/// The most bytes that one entry may change. Leaves room for the earlier entries of a shared batch, and for the applied position.
+/// Maximum size of one entry's changes to the table. Leaves room for the earlier entries of a shared batch, and for the applied position.
 const MAX_CHANGED_BYTES: usize = MAX_BATCH_BYTES - SHARED_BATCH_BYTES - 64 * 1024;
-/// Limits a command, because its record has to fit into one value of the table.
+/// Maximum size of a command, whose record has to fit into one value of the table.
 const MAX_COMMAND_BYTES: usize = 48 * 1024;
 
-/// The most bytes of a decision record: three lists of up to 64 members with names of up to 64 bytes.
+/// Maximum size of a decision record: three lists of up to 64 members with names of up to 64 bytes.
 const RECORD_BYTES: usize = 16 * 1024;
 
 /// Refuses commands that do not fit into one entry. `encoded` is their size in the log, and `registration_bytes` returns the size of a

@@ -90,7 +90,7 @@ pub enum StartError {
     /// The snapshot folder cannot be read or written.
     #[error("the snapshot folder cannot be used: {0}")]
     Snapshots(#[source] std::io::Error),
-    /// The operating system refused a thread.
+    /// The operating system refused to start a thread.
     #[error("cannot start a thread: {0}")]
     Thread(#[source] std::io::Error),
     /// openraft refused the stored state.
@@ -114,11 +114,10 @@ impl From<ReadTableError> for StartError {
 /// Why a proposal or a read barrier failed. `NotLeader`, `Busy` and `TooLarge` are definite: nothing was proposed.
 #[derive(Clone, Debug, Error)]
 pub(crate) enum ProposeError {
-    /// This node does not lead.
-    #[error("this node does not lead{}", leader.as_ref().map_or(String::new(), |leader| format!("; {} does", leader.node)))]
+    #[error("this node is not the leader{}", leader.as_ref().map_or(String::new(), |leader| format!("; {} is", leader.node)))]
     NotLeader { leader: Option<Leader> },
-    /// This node leads, but a majority has not confirmed it recently. The caller may retry at this node.
-    #[error("this node leads, but a majority has not confirmed it recently; retry")]
+    /// The caller may retry at this node.
+    #[error("this node is the leader, but a majority has not confirmed it recently; retry")]
     Busy,
     #[error("{bytes} bytes of commands exceed the entry limit of {limit} bytes")]
     TooLarge { bytes: usize, limit: usize },

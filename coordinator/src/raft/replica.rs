@@ -169,7 +169,7 @@ impl Replica {
     ///
     /// # Errors
     ///
-    /// See [`ProposeError`]: after an error that is not definite, and if the future is dropped, the outcome is unknown.
+    /// See [`ProposeError`]: after an indefinite error, or if the future is dropped, the outcome is unknown.
     pub(crate) async fn propose(
         &self,
         commands: impl AsRef<[Command]>,

@@ -28,7 +28,7 @@ fn leader(metrics: &Metrics) -> Option<Leader> {
     })
 }
 
-/// Time since a majority last confirmed this leader; none if there was no confirmation, or this node does not lead.
+/// Time since a majority last confirmed this leader; none if there was no confirmation, or this node is not the leader.
 pub(super) fn since_quorum(metrics: &Metrics) -> Option<Duration> {
     if !leads(metrics) || metrics.running_state.is_err() {
         return None;
@@ -38,7 +38,7 @@ pub(super) fn since_quorum(metrics: &Metrics) -> Option<Duration> {
         .voter_ids()
         .all(|voter| voter == metrics.id)
     {
-        // The only voter needs no other node.
+        // A single voter is its own majority.
         return Some(Duration::ZERO);
     }
     metrics.last_quorum_acked.map(|at| at.elapsed())

@@ -73,7 +73,6 @@ pub(crate) struct ReplicaOptions {
 }
 
 impl ReplicaOptions {
-    /// The defaults for this node.
     pub(crate) fn new(cluster: ClusterId, node: NodeId, address: impl Into<String>) -> Self {
         Self {
             cluster,
@@ -102,7 +101,7 @@ pub(crate) struct ReplicaParts {
     pub(crate) log_disk: Arc<dyn Disk>,
     /// A disk that holds only snapshots.
     pub(crate) snapshot_disk: Arc<dyn Disk>,
-    /// Holds the decision table. If it has lost data, the start of the replica rebuilds it.
+    /// Holds the decision table. If the table has lost data, the replica rebuilds it at startup.
     pub(crate) table: Arc<dyn Table>,
     pub(crate) connector: Arc<dyn Connector>,
     pub(crate) journal_options: JournalOptions,
@@ -157,6 +156,6 @@ pub(crate) struct ReplicaStatus {
     pub(crate) changing: bool,
     /// Time since a majority last confirmed this leader. Known on the leader only.
     pub(crate) since_quorum_ms: Option<u64>,
-    /// Forced writes of the log since the start.
+    /// Forced writes of the log since the replica started.
     pub(crate) log_syncs: u64,
 }

@@ -79,10 +79,10 @@ impl AccessLayer {
         }
         match (&principal, call) {
             (Some(principal), Some(call)) => self.check(call, principal, request.headers())?,
-            // The router answers that there is no such method.
+            // An unknown method, which the router answers with `UNIMPLEMENTED`.
             (Some(_), None) => {}
             (None, _) if self.plain_text == PlainText::Allowed => {}
-            // Forwarded by a node that still accepts plain text, while the cluster changes to TLS.
+            // Forwarded by a node that still accepts plain text, while the cluster migrates to TLS.
             (None, _) if peer.principal().is_some() => warn_of_plain_text_forwarding(&peer),
             (None, call) => {
                 metrics::count_forbidden(call, None);
@@ -176,7 +176,6 @@ pub(super) fn caller_name(extensions: &Extensions) -> String {
     name(principal(extensions))
 }
 
-/// Whether the caller is a node.
 pub(super) fn is_node(extensions: &Extensions) -> bool {
     principal(extensions).is_some_and(|caller| caller.role().kind() == RoleKind::Node)
 }
@@ -192,7 +191,7 @@ fn name(caller: Option<&Principal>) -> String {
     caller.map_or("plain text".to_owned(), |caller| caller.role().to_string())
 }
 
-/// Adds the caller to a call that is forwarded.
+/// Adds the original caller's principal and certificate serial number to a forwarded call.
 pub(super) fn set_caller(metadata: &mut MetadataMap, extensions: &Extensions) -> Result<(), Status> {
     if let Some(principal) = principal(extensions) {
         let named = principal.to_string().parse();

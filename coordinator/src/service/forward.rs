@@ -23,11 +23,10 @@ use crate::raft::{Leader, NodeId, Replica};
 /// Tolerance when checking whether a deadline has expired, because gRPC rounds timeouts on the wire.
 const ROUNDING: Duration = Duration::from_millis(2);
 
-/// Metadata key with the id of a node that refused a forwarded call because it does not lead. The id lets the forwarding node tell a change
-/// of leader from a connection to the wrong node.
+/// Metadata key with the id of a node that refused a forwarded call because it is not the leader. The id lets the forwarding node
+/// distinguish a leader change from a connection to the wrong node.
 const REFUSED_BY: &str = "unanimo-refused-by";
 
-/// A connection to the leader.
 pub(super) type LeaderClient = CoordinatorClient<Channel>;
 
 struct LeaderConnection {
@@ -146,7 +145,7 @@ impl Forwarder {
             tracing::warn!(
                 address,
                 error = error.message(),
-                "the leader's address leads to another node; reconnecting"
+                "the leader's address reaches the wrong node; reconnecting"
             );
         }
     }

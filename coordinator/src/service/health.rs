@@ -76,7 +76,7 @@ impl Health for HealthService {
         Ok(Response::new(reply(probe.answer(&self.readiness))))
     }
 
-    /// Sends the status, and again after each change.
+    /// Streams the current status, followed by each change.
     async fn watch(
         &self,
         request: Request<HealthCheckRequest>,

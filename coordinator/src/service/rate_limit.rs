@@ -42,7 +42,7 @@ impl RateLimit {
     fn take_at(&self, now: Instant, per_second: u32) -> Result<(), RateExceeded> {
         let rate = f64::from(per_second);
         let mut bucket = self.bucket.lock().unwrap_or_else(PoisonError::into_inner);
-        // Concurrent callers may take the lock in another order than they read the clock.
+        // Concurrent callers may take the lock in a different order than they read the clock.
         let waited = now.saturating_duration_since(bucket.refilled);
         bucket.tokens = rate.min(bucket.tokens + rate * waited.as_secs_f64());
         bucket.refilled = bucket.refilled.max(now);
@@ -73,11 +73,11 @@ mod tests {
         let exceeded = limit.take_at(start, 100).unwrap_err();
         assert_eq!(exceeded.per_second, 100);
         assert!(exceeded.retry_after <= Duration::from_millis(10), "{exceeded:?}");
-        // Half a millisecond more, for rounding.
+        // 100 ms refill ten tokens; the extra 0.5 ms absorbs rounding errors.
         assert_eq!(taken(Duration::from_micros(100_500)), 10);
         assert_eq!(taken(Duration::ZERO), 0);
         assert_eq!(taken(Duration::from_secs(3600)), 100);
-        // A second after a change to a higher rate, a burst gets the tokens of that rate.
+        // Raising the rate also raises the bucket's capacity.
         let much_later = start + Duration::from_secs(7200);
         let burst = (0..1000).filter(|_| limit.take_at(much_later, 300).is_ok());
         assert_eq!(burst.count(), 300);

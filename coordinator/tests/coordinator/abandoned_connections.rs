@@ -38,7 +38,7 @@ fn start(authority: &Authority, setting: &str) -> Node {
     Node::start_with("", &keys, ROLES)
 }
 
-/// Waits until an operator gets the status of a node that leads.
+/// Waits until `unanimo status` reports the node as the leader.
 async fn until_leader(node: &Node, operator: &Path) {
     eventually("a status", async || {
         let mut status = Command::new(env!("CARGO_BIN_EXE_unanimo"));
@@ -55,7 +55,7 @@ async fn until_leader(node: &Node, operator: &Path) {
     .await;
 }
 
-/// The physical memory of a process, in bytes.
+/// The node's resident set size, in bytes.
 fn memory(node: &Node) -> usize {
     let status = std::fs::read_to_string(format!("/proc/{}/status", node.process.id())).unwrap();
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
@@ -128,7 +128,7 @@ async fn idle_connections_use_little_memory_delay_no_calls_and_are_closed() {
     // Plain-text connections that answer pings: only a node that requires TLS closes them.
     let (address, other) = (strict.address.clone(), mixed.address.clone());
     let refused = thread::spawn(move || is_closed_within(TIMEOUT, &address));
-    // On a busy machine a ping may be answered late, which closes the connection, too.
+    // Retried, because the node also closes a connection that answers a ping late, as may happen on a busy machine.
     let accepted = thread::spawn(move || {
         until("a connection in plain text that stays open", || {
             !is_closed_within(CLOSE_TIMEOUT, &other)

@@ -54,11 +54,11 @@ impl Drop for PythonParticipant {
     }
 }
 
-/// The network between the coordinator and the participant.
+/// A TCP proxy between the coordinator and the participant.
 struct Network {
     address: String,
     connections: Arc<AtomicUsize>,
-    /// Connections up to this number drop all data without closing.
+    /// Connections are numbered as they arrive. Those up to this number drop all data without closing.
     cut_up_to: watch::Sender<usize>,
 }
 

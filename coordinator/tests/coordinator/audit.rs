@@ -25,7 +25,7 @@ async fn trail(cluster: &TestCluster, index: usize) -> Option<Vec<v1::AuditEntry
     Some(trail.ok()?.into_inner().entries)
 }
 
-/// The node's refusal of a call. Retries while no connection is made: on a busy machine handshakes may time out.
+/// The node's refusal of a call. Retries on connection errors: on a busy machine handshakes may time out.
 async fn until_refused<T>(mut ask: impl AsyncFnMut() -> Result<T, Status>) -> Status {
     eventually("a refusal", async || {
         let error = ask().await.map(drop).unwrap_err();
@@ -200,7 +200,10 @@ async fn every_node_has_the_commands_of_operators_and_their_results() {
         .iter()
         .filter(|entry| entry.command == "RemoveNode" && entry.node == 1);
     let minutes = begun.elapsed().as_secs() as usize / 60 + 1;
-    assert!(refusals.count() <= 10 * minutes, "ten a minute: {found:?}");
+    assert!(
+        refusals.count() <= 10 * minutes,
+        "over ten refusals recorded per minute: {found:?}"
+    );
     let callers: BTreeSet<&str> = found.iter().map(|entry| entry.caller.as_str()).collect();
     assert!(callers.contains("operator/alice"), "{callers:?}");
     assert!(!callers.contains("node/2"), "{found:?}");
@@ -216,7 +219,7 @@ async fn entries_have_the_right_date_although_cluster_time_is_far_behind() {
         cluster.clock(index).shift(DAY.as_millis() as i64);
     }
     let tomorrow = new_transaction().timestamp().after(DAY).unix_ms();
-    eventually("an entry of tomorrow", async || {
+    eventually("an entry dated tomorrow", async || {
         let leader = cluster.leader().await;
         let window = v1::SetRetentionRequest {
             window_seconds: 100,

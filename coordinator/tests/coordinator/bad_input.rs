@@ -102,7 +102,7 @@ async fn a_malformed_request_is_refused_without_effect() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn too_many_transactions_are_refused_with_a_hint_and_start_nothing() {
-    // A single node, because another leader would have a free slot.
+    // A single node, because a leader change would free the in-flight slot.
     let cluster = TestCluster::start_with(1, "[limits]\nin_flight = 1\n").await;
     let a = TestParticipant::start(&cluster, "a").await;
     let b = TestParticipant::start(&cluster, "b").await;

@@ -514,7 +514,7 @@ fn a_node_serves_every_documented_metric_and_names_a_port_in_use() {
     }
 }
 
-/// Whether the name of a metric may have this character.
+/// Whether this character is valid in a metric name.
 fn is_name_character(character: char) -> bool {
     character.is_ascii_alphanumeric() || character == '_'
 }

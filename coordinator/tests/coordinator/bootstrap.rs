@@ -219,7 +219,7 @@ async fn a_node_joins_only_if_the_leader_confirms_it() {
     assert!(keeps_polling, "the node keeps polling");
     assert!(
         !joiner.status().await.waiting_to_form,
-        "the node trusts a follower"
+        "the node was admitted without the leader's confirmation"
     );
     for index in (0..3).filter(|index| *index != left) {
         cluster.start_node(index);
@@ -295,7 +295,7 @@ async fn a_node_that_lost_its_log_but_not_its_markers_is_refused() {
     assert!(error.contains("disk was lost"), "{error}");
     // The membership still lists the node as a voter, and no operator has added it again.
     let (id, address) = (lost as u64 + 1, cluster.address(lost));
-    until_add_is_refused(&cluster, id, &address, "is a member, and does not run").await;
+    until_add_is_refused(&cluster, id, &address, "is a member, but is not running").await;
 }
 
 /// Waits until the leader refuses to add a node for this reason.
@@ -337,7 +337,7 @@ async fn a_misconfigured_node_exits_and_the_others_form_the_cluster() {
     cluster.start_node(0);
     cluster.start_node(1);
     let cases = [
-        // A wrong name of the cluster, and a wrong id.
+        // A wrong cluster name, and a wrong node id.
         (3, "tset", ["contradicts most of its peers", "tset"]),
         (2, "test", ["this is node n2", "the address of node n3"]),
     ];

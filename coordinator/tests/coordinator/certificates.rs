@@ -238,7 +238,7 @@ fn files_are_overwritten_only_with_replace() {
     let other = Folder::new();
     other.make("init --cluster demo --nodes 1");
     let both = other.read("authority/ca.crt") + &folder.read("authority/ca.crt");
-    // Editors may change the line ends.
+    // Editors may change the line endings.
     for trusted in [both.trim_end(), &both.replace('\n', "\r\n"), &both] {
         fs::write(folder.file("shop/ca.crt"), trusted).unwrap();
         folder.make("participant shop --replace");
@@ -271,7 +271,7 @@ fn an_interrupted_init_can_be_rerun() {
     let kept = || ["authority/ca.key", "node-1/tls.crt"].map(|file| folder.read(file));
     let before = kept();
     fs::remove_dir_all(folder.file("operator")).unwrap();
-    // The certificate is written last.
+    // Simulates an interruption before the last file, the certificate, was written.
     fs::remove_file(folder.file("node-2/tls.crt")).unwrap();
     folder.make("init --cluster demo --nodes 2");
     for name in ["node-2", "operator"] {
@@ -285,7 +285,7 @@ fn a_renewal_keeps_the_owner_and_mode_of_the_key() {
     let folder = Folder::new();
     folder.make("init --cluster demo --nodes 1");
     let key = folder.file("node-1/tls.key");
-    // Only root can change the owner of a file.
+    // The error is ignored, because only root can change the owner of a file.
     let _ = chown(&key, Some(1), Some(1));
     fs::set_permissions(&key, fs::Permissions::from_mode(0o640)).unwrap();
     let access = || {
@@ -332,6 +332,41 @@ fn a_renewal_names_the_replaced_certificate_so_that_it_can_be_revoked() {
         let line = format!("{} is the {meaning} certificate", certificate.serial());
         assert!(refused.contains(&line), "{refused}");
     }
+}
+
+#[test]
+fn revoke_lists_the_certificates_of_all_renewals() {
+    let folder = Folder::new();
+    folder.make("init --cluster demo --nodes 1");
+    // An interrupted renewal leaves the current certificate among the replaced ones.
+    fs::copy(folder.file("node-1/tls.crt"), folder.file("node-1/replaced.crt")).unwrap();
+    let mut issued = vec![folder.certificate("node-1")];
+    for _ in 0..3 {
+        folder.make("node 1 --replace");
+        issued.push(folder.certificate("node-1"));
+    }
+    let node = TcpListener::bind("127.0.0.1:0").unwrap();
+    let (own, address) = (folder.file("node-1"), node.local_addr().unwrap().to_string());
+    let revoke = unanimo(&["cert", "revoke", own.to_str().unwrap(), "--node", &address]);
+    let refused = String::from_utf8(revoke.stderr).unwrap();
+    for certificate in issued {
+        assert_eq!(refused.matches(certificate.serial()).count(), 1, "{refused}");
+    }
+}
+
+#[test]
+fn a_renewal_does_not_archive_a_key_bundled_with_the_certificate() {
+    let folder = Folder::new();
+    folder.make("init --cluster demo --nodes 1");
+    let read = |name| fs::read_to_string(folder.file(name)).unwrap();
+    let certificate = read("node-1/tls.crt");
+    fs::write(
+        folder.file("node-1/tls.crt"),
+        read("node-1/tls.key") + &certificate,
+    )
+    .unwrap();
+    folder.make("node 1 --replace");
+    assert_eq!(read("node-1/replaced.crt"), certificate);
 }
 
 #[test]

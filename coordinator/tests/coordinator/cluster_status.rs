@@ -55,7 +55,7 @@ async fn an_incomplete_status_is_degraded() {
         })
         .await;
         assert_eq!(status.text().contains(FAILURE), !is_complete, "{}", status.text());
-        // A complete status may name other problems, such as the disk of this machine.
+        // A complete status may name other problems, such as low disk space on this machine.
         if !is_complete {
             assert_eq!(status.condition(), ClusterCondition::Degraded);
         }
@@ -160,7 +160,7 @@ async fn a_participant_is_not_mistaken_for_an_old_coordinator() {
     let participant = TestParticipant::start_unregistered("bank").await;
     let status = Operator::of(participant.address()).unwrap().status().await;
     let error = status.unwrap_err().to_string();
-    assert!(error.contains("it is no coordinator"), "{error}");
+    assert!(error.contains("it is not a coordinator"), "{error}");
 }
 
 #[tokio::test]

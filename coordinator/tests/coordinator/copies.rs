@@ -86,7 +86,7 @@ async fn a_node_on_the_stale_folder_of_a_moved_member_exits() {
 }
 
 /// A leader without a majority may hold log entries that the other nodes have since truncated. A node that lacks such an entry therefore
-/// need not run from an old copy.
+/// is not necessarily running from an old copy.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_without_a_majority_reports_no_stale_copy() {
     let mut cluster = TestCluster::start_with_short_elections().await;

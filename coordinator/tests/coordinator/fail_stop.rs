@@ -31,7 +31,7 @@ enum LogSink {
     FullDevice,
     /// Writes fail: the reader has closed the pipe.
     BrokenPipe,
-    /// Writes block as soon as the pipe is full: there is no reader.
+    /// Writes block as soon as the pipe is full: the reader keeps it open, but never reads.
     FullPipe,
 }
 
@@ -140,7 +140,6 @@ impl Nodes {
         FailingCalls::of(self.process(index), calls, self.file(index, "strace"))
     }
 
-    /// Waits until the node has exited.
     async fn wait_for_exit(&mut self, index: usize) -> ExitStatus {
         eventually("the node's exit", async || self.try_wait(index)).await
     }

@@ -12,7 +12,7 @@ use tonic::{Code, Status};
 use unanimo_core::{Decision, TransactionId, Vote};
 use unanimo_proto::{ErrorReason, reason_of, v1};
 
-/// A request with an id of its own, under this key.
+/// A request with a new transaction id and this idempotency key.
 fn keyed_request(key: &str, branches: &[(&TestParticipant, &str)]) -> v1::SubmitRequest {
     v1::SubmitRequest {
         idempotency_key: key.to_owned(),
@@ -128,7 +128,7 @@ async fn a_key_finds_the_transaction_that_a_lost_leader_began() {
         .await;
     cluster.stop_node(leader).await;
     assert!(waiting.await.unwrap().is_err());
-    // The new leader never ran the transaction, but its key is taken.
+    // The new leader never ran the transaction, but has the binding of its key.
     let other = submit(&cluster, (leader + 1) % 3, "order", &[(&a, "y")]).await;
     assert_eq!(reason_of(&other.unwrap_err()), Some(ErrorReason::RequestMismatch));
     a.change(|a| {
@@ -252,7 +252,7 @@ async fn a_refused_request_binds_no_key() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_request_above_the_in_flight_limit_binds_no_key() {
-    // A single node, because another leader would have a free slot.
+    // A single node, because a leader change would free the in-flight slot.
     let cluster = TestCluster::start_with(1, "[limits]\nin_flight = 1\n").await;
     let a = TestParticipant::start(&cluster, "a").await;
     a.change(|a| a.vote = None);

@@ -186,7 +186,7 @@ async fn stop_the_leader_under_load() -> (Duration, Vec<Status>) {
         assert!(decided > 0);
         all_errors.extend(errors);
     }
-    // A connection may break during a stall.
+    // An error without a reason is a broken connection, which a machine stall can cause.
     let is_unknown = |error| matches!(reason_of(error), None | Some(ErrorReason::OutcomeUnknown));
     assert!(all_errors.iter().all(is_unknown), "{all_errors:?}");
     (took, all_errors)

@@ -28,7 +28,6 @@ fn inquiry(transaction: TransactionId, members: &[&str]) -> v1::InquireRequest {
     }
 }
 
-/// True if the transaction has no decision.
 async fn is_undecided(cluster: &TestCluster, index: usize, transaction: TransactionId) -> bool {
     let request = v1::GetOutcomeRequest {
         cluster: "test".to_owned(),
@@ -94,7 +93,7 @@ async fn unknown_members_are_refused_and_counted_once_by_every_node() {
         };
         let reason = until_refused(async || client.clone().commit(commit.clone()).await).await;
         assert_eq!(reason, ErrorReason::UnknownParticipant);
-        // A participant may inquire only about its own transactions, whose other members are registered.
+        // A participant may inquire only about its own transactions, and only if their other members are registered.
         for (members, reason) in [(["b", "c"], "MALFORMED"), (["a", "ghost"], "UNKNOWN_PARTICIPANT")] {
             let question = inquiry(transaction, &members);
             let result = eventually("an answer", async || {

@@ -54,7 +54,7 @@ impl PageCommand {
     }
 }
 
-/// The folder for screenshots, which are taken only if it is set.
+/// The folder for screenshots, which are taken only if `UNANIMO_SCREENSHOTS` is set.
 fn screenshot_folder() -> Option<PathBuf> {
     let folder = PathBuf::from(std::env::var_os("UNANIMO_SCREENSHOTS")?);
     std::fs::create_dir_all(&folder).unwrap();
@@ -169,7 +169,7 @@ async fn a_transaction_that_waits_is_shown_with_its_cause() {
         let mut pace = tokio::time::interval(Duration::from_millis(20));
         loop {
             pace.tick().await;
-            // Fails while the leader changes.
+            // Errors are ignored, because submits fail during a leader change.
             drop(
                 client
                     .submit(submit_request(new_transaction(), &[(&payer, "debit")]))
@@ -207,7 +207,7 @@ async fn a_transaction_that_waits_is_shown_with_its_cause() {
     let (mut t, mut submitted) = submit();
     until("the cause", || {
         if submitted.is_finished() {
-            // Aborted at its voting deadline.
+            // The transaction was aborted at its voting deadline, so the test needs a new one.
             (t, submitted) = submit();
         }
         let text = browser.text();

@@ -48,7 +48,7 @@ async fn why_names_a_paused_leader_as_the_cause() {
     });
     cluster.signal(leader, "-CONT");
     bank.change(|bank| bank.vote = Some(Vote::Yes));
-    // The leader's connections may have timed out.
+    // Reconnects, because connections to the leader may have timed out during the pause.
     eventually("the decision", async || {
         let mut client = connect().await.ok()?;
         client.submit(request.clone()).await.ok()

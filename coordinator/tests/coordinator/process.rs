@@ -43,7 +43,7 @@ impl Node {
         Self::start_at("127.0.0.1", shell, keys, peers)
     }
 
-    /// As [`start_with`](Self::start_with), with another name of this machine in the listen address.
+    /// As [`start_with`](Self::start_with), but listens on `host`, which must name this machine.
     fn start_at(host: &str, shell: &str, keys: &str, peers: &str) -> Self {
         let folder = TempDir::new().unwrap();
         let port = free_port();
@@ -191,7 +191,7 @@ async fn probes_see_liveness_and_readiness() {
     });
     let (status, why) = result.await;
     assert_eq!(status, "HTTP/1.1 503 Service Unavailable");
-    assert!(why.contains("has yet to become part of a cluster"), "{why}");
+    assert!(why.contains("has not formed or joined a cluster yet"), "{why}");
     assert_eq!(get(&metrics, "/livez").unwrap().0, "HTTP/1.1 200 OK");
 }
 
@@ -330,7 +330,7 @@ async fn sighup_stops_a_node_gracefully_unless_ignored() {
     let node = Node::start("trap '' HUP");
     node.until_it_leads().await;
     let status = std::fs::read_to_string(format!("/proc/{}/status", node.process.id())).unwrap();
-    // One bit per signal, beginning with SIGHUP. Others may be ignored as well.
+    // One bit per signal, beginning with SIGHUP. Other signals may be ignored as well.
     let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
     let ignored = u64::from_str_radix(ignored.unwrap().trim(), 16).unwrap();
     assert_eq!(ignored & 1, 1, "{ignored:x}");

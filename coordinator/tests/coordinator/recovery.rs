@@ -1,4 +1,4 @@
-//! Backups, and clusters that continue with the state of a lost one.
+//! Backups, and disaster recovery: a new cluster takes over the state of a lost one.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -123,7 +123,7 @@ async fn a_restore_keeps_all_commits_acknowledged_before_the_backup() {
         loop {
             let transaction = new_transaction();
             let submitted = client.submit(submit_request(transaction, &[(&payer, "pay")]));
-            // The leader may change at any time.
+            // Errors are ignored, because the leader may change at any time.
             if submitted.await.is_ok() {
                 noted.lock().unwrap().push(transaction);
             }
@@ -167,7 +167,7 @@ async fn a_restore_keeps_all_commits_acknowledged_before_the_backup() {
     let full = run_on_full_disk(&restore);
     assert!(full.contains("File too large"), "{full}");
     let left = std::fs::read_dir(folder.path().join("new")).unwrap().count();
-    assert_eq!(left, 0, "a node would start on an unfinished folder");
+    assert_eq!(left, 0, "the failed restore left files in the data folder");
     let report = run_ok(&restore);
     // The `Formed` marker keeps the node from forming a new cluster if the rest of the folder is missing.
     assert!(folder.path().join("new/formed").exists());
@@ -203,7 +203,7 @@ async fn a_restore_keeps_all_commits_acknowledged_before_the_backup() {
     let middle = bytes.len() / 2;
     bytes[middle] ^= 1;
     std::fs::write(&file, bytes).unwrap();
-    assert!(run_err(&["backup", "verify", &file]).contains("is no usable backup"));
+    assert!(run_err(&["backup", "verify", &file]).contains("is not a usable backup"));
 }
 
 #[tokio::test(flavor = "multi_thread")]

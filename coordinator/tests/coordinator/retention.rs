@@ -46,7 +46,7 @@ async fn until_expired_everywhere(cluster: &TestCluster, transaction: Transactio
     }
 }
 
-/// Commits a new transaction. An id that expires during a stall before the submission is replaced.
+/// Commits a new transaction. Retries with a new id if a stall lets the id expire before it is submitted.
 async fn commit(cluster: &TestCluster, branches: &[(&TestParticipant, &str)]) -> TransactionId {
     eventually("a commit", async || {
         let transaction = new_transaction();

@@ -148,7 +148,7 @@ async fn status_of(cluster: &TestCluster, name: &str) -> v1::ParticipantStatus {
 }
 
 /// Runs a scenario in which the coordinator must fail over to another process without backing off. The scenario returns the participant's
-/// last error, which a backoff sets. It is then repeated, because a stall of the machine may be the cause. The error of a late vote is
+/// last error, which a backoff sets. A run with an error is retried, because a machine stall may be the cause. The error of a late vote is
 /// tolerated, because the coordinator takes two seconds to detect that a process hangs.
 async fn without_backoff(mut scenario: impl AsyncFnMut() -> String) {
     let mut attempts = Attempts::start();

@@ -1,4 +1,4 @@
-//! A cluster with TLS: the permissions of each role, also through a follower, and the migration from plain text.
+//! A cluster with TLS: the permissions of each role, including forwarded calls, and the migration from plain text.
 
 use std::path::Path;
 

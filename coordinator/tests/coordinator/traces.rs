@@ -70,6 +70,6 @@ async fn span_export_follows_the_environment_and_flushes_at_shutdown() {
     assert_eq!(
         collector.traces(),
         BTreeSet::from([TRACE]),
-        "the sampler is ignored"
+        "the node ignored OTEL_TRACES_SAMPLER"
     );
 }

@@ -107,7 +107,7 @@ async fn a_missing_vote_is_reported_and_an_operator_may_abort() {
     let text = slow["explanation"].as_str().unwrap();
     assert!(text.starts_with("b has not answered for "), "{text}");
     b.change(|b| b.branch = Some(executing(&[])));
-    eventually("the description by b", async || {
+    eventually("b's branch status in the explanation", async || {
         let slow = until_cause(&operator, t, "slow_participant").await;
         let text = slow["explanation"].as_str().unwrap();
         text.starts_with("b has been executing its operation for 7s")
@@ -274,10 +274,10 @@ async fn an_abort_that_overtakes_its_request_ends_the_voting_and_can_be_settled(
         });
         tokio::try_join!(abort, submit).ok()?;
         let is_before_deadline = began.elapsed() < voting_timeout;
-        // An abort that came after the request would record its hash, and another request would be refused.
+        // If the abort had arrived second, it would record the request's hash, and this different request would be refused.
         let other = submitting.submit(submit_request(transaction, &[(&gone, "y")]));
         other.await.ok()?;
-        // An abort that was recorded before the request would not be delivered.
+        // If the abort had been recorded before the request arrived, it would not be delivered to the member.
         let is_delivering = operator
             .why(transaction)
             .await
@@ -346,7 +346,7 @@ async fn a_member_that_acknowledged_is_removed_while_another_is_unreachable() {
     .await;
     eventually("the removal", async || match remove("gone").await {
         Ok(()) => Some(()),
-        // The reply to an earlier attempt may be lost.
+        // An earlier attempt, whose reply was lost, may have removed the participant.
         Err(error) => error.to_string().contains("is not registered").then_some(()),
     })
     .await;
@@ -420,7 +420,7 @@ async fn why_reports_the_leaders_state_through_a_follower() {
     let t = new_transaction();
     let decision = cluster.submit_at(0, t, &[(&a, "x")]).await;
     assert_eq!(decision.unwrap(), Decision::Commit);
-    eventually("another leader than the first node", async || {
+    eventually("a leader other than the first node", async || {
         if cluster.leader().await != 0 {
             return Some(());
         }
@@ -491,5 +491,5 @@ async fn without_a_quorum_a_node_reports_its_local_state() {
     );
     let refused = operator.abort(undecided, "no quorum".to_owned()).await;
     let refused = refused.unwrap_err().to_string();
-    assert!(refused.contains("no node leads"), "{refused}");
+    assert!(refused.contains("the cluster has no leader"), "{refused}");
 }

@@ -70,7 +70,7 @@ async fn until_committed(participant: &TestParticipant, skipped: usize, transact
     }
 }
 
-/// Lets the participant acknowledge. Returns how many Commits it has received before.
+/// Lets the participant acknowledge. Returns how many Commits it has received so far.
 fn resume_acknowledging(participant: &TestParticipant) -> usize {
     let received = commits(participant).len();
     participant.change(|participant| participant.acknowledges = true);

@@ -101,7 +101,7 @@ impl Authority {
             let remedy = "it was not created by `unanimo cert init`; use the tools of its authority, and see docs/security.md";
             bad(&file, remedy.to_owned())
         })?;
-        // The library's message could quote the key.
+        // Discards the parser's error, because it could quote the private key.
         let key = KeyPair::from_pem(&key).map_err(|_| {
             let problem = "it has no private key in PEM; restore it from a copy";
             bad(&key_file, problem.to_owned())

@@ -51,7 +51,7 @@ pub(super) fn write(file: &Path, text: &str, readers: Readers) -> Result<(), Cer
         .and_then(|replaced| write_new(&unfinished, text, readers, replaced.as_ref()))
         .and_then(|()| rename(&unfinished, file));
     written.map_err(|error| {
-        // The file may not exist.
+        // Ignores errors, because the temporary file may never have been created.
         let _ = fs::remove_file(&unfinished);
         CertError::writing(file, error)
     })

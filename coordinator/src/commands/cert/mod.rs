@@ -18,7 +18,7 @@ use crate::config::Config;
 use authority::{AUTHORITY, Authority};
 pub use error::CertError;
 use files::exists;
-pub(super) use own_folder::REPLACED_CERTIFICATE;
+pub(super) use own_folder::replaced_certificates;
 use own_folder::{OwnFolder, is_unlimited};
 
 /// The default name of an operator.
@@ -146,7 +146,7 @@ impl CertCommand {
         let own = OwnFolder::of(&change.place.folder, &role);
         let report = issue(&authority, role, &change)?;
         let next = match change.replace {
-            // `cp -r FOLDER` would make a folder inside the one in use.
+            // The trailing `/.` copies the contents: without it, `cp -r` would create a subfolder in the folder in use.
             true => format!(
                 "copy the files over those in use, for example by `cp -r {}/. FOLDER`.",
                 own.path().display()

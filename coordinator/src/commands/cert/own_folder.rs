@@ -3,6 +3,7 @@
 use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
 use unanimo_core::access::{AllowedMembers, Principal, Role};
 use unanimo_proto::certificate::Certificate;
@@ -13,8 +14,10 @@ use super::files::{Readers, exists, make_folder, write};
 
 const CERTIFICATE: &str = "tls.crt";
 const KEY: &str = "tls.key";
-/// File name of the certificate that the last renewal replaced. That certificate stays valid until it expires or is revoked.
-pub(in crate::commands) const REPLACED_CERTIFICATE: &str = "replaced.crt";
+/// File name of the certificates that renewals replaced, newest first. Each stays valid until it expires or is revoked.
+const REPLACED_CERTIFICATES: &str = "replaced.crt";
+const PEM_BEGIN: &str = "-----BEGIN CERTIFICATE-----";
+const PEM_END: &str = "-----END CERTIFICATE-----";
 
 /// The folder of one role.
 pub(super) struct OwnFolder(PathBuf);
@@ -81,12 +84,47 @@ impl OwnFolder {
             }
             Err(error) => return Err(CertError::reading(&file, error)),
         }
-        if let Ok(replaced) = fs::read_to_string(self.0.join(CERTIFICATE)) {
-            write(&self.0.join(REPLACED_CERTIFICATE), &replaced, Readers::All)?;
-        }
+        self.archive_certificate()?;
         write(&self.0.join(KEY), &issued.key, Readers::Owner)?;
         write(&self.0.join(CERTIFICATE), &issued.certificate, Readers::All)
     }
+
+    /// Adds the current certificate to the replaced ones, and drops those that have expired.
+    fn archive_certificate(&self) -> Result<(), CertError> {
+        let chain = fs::read_to_string(self.0.join(CERTIFICATE)).unwrap_or_default();
+        let Some((current, mut archive)) = split_certificates(&chain).next() else {
+            return Ok(());
+        };
+        for (replaced, pem) in replaced_certificates(&self.0)? {
+            // An interrupted renewal may have archived the current certificate already.
+            if replaced != current {
+                archive.push_str(&pem);
+            }
+        }
+        write(&self.0.join(REPLACED_CERTIFICATES), &archive, Readers::All)
+    }
+}
+
+/// The unexpired certificates that renewals replaced in this folder, each with its PEM text.
+pub(in crate::commands) fn replaced_certificates(
+    folder: &Path,
+) -> Result<Vec<(Certificate, String)>, CertError> {
+    let (file, now) = (folder.join(REPLACED_CERTIFICATES), SystemTime::now());
+    match fs::read_to_string(&file) {
+        Ok(archive) => Ok(split_certificates(&archive)
+            .filter(|(replaced, _)| replaced.expires() > now)
+            .collect()),
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(Vec::new()),
+        Err(error) => Err(CertError::reading(&file, error)),
+    }
+}
+
+/// The readable certificates in a PEM text, each with its PEM block. Other blocks are dropped, because they may be private keys.
+fn split_certificates(text: &str) -> impl Iterator<Item = (Certificate, String)> {
+    text.split_inclusive(PEM_END).filter_map(|part| {
+        let pem = format!("{}\n", &part[part.rfind(PEM_BEGIN)?..]);
+        Some((Certificate::from_pem(pem.as_bytes()).ok()?, pem))
+    })
 }
 
 /// Removes white space, so that PEM texts with different line endings compare equal.

@@ -165,8 +165,8 @@ fn of_errors(
     }
 }
 
-/// Whether failed calls about other transactions explain why this one waits. While calls fail, the coordinator's
-/// circuit breaker holds back decisions, but not vote requests.
+/// Whether failed calls of other transactions explain why `known` waits. While calls fail, the coordinator's circuit breaker holds back
+/// decisions, but not vote requests.
 fn explains(
     health: &v1::ParticipantStatus,
     known: &v1::TransactionStatus,

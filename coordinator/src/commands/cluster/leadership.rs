@@ -28,7 +28,7 @@ pub(super) enum NoLeader {
 }
 
 impl NoLeader {
-    /// None if a node leads.
+    /// None if a node answers as the leader.
     pub(super) fn of(view: &ClusterView) -> Option<Self> {
         if view.leader().is_some() {
             return None;

@@ -1,4 +1,4 @@
-//! Commands of an operator to a whole cluster. The address of any node is enough to find the others.
+//! Operator commands for a whole cluster. The address of any node is enough to find the others.
 
 mod awaited_member;
 mod diagnosis;
@@ -52,7 +52,7 @@ impl ClusterOperator {
     ///
     /// # Errors
     ///
-    /// No node answers, none leads, or this machine does not reach the leader.
+    /// No node answers, the cluster has no leader, or the leader is unreachable from this machine.
     pub async fn leader(&self) -> Result<Operator, OperatorError> {
         let view = self.view().await?;
         let leader = view.leader().ok_or_else(|| {

@@ -9,7 +9,7 @@ use unanimo_proto::certificate::Certificate;
 use unanimo_proto::v1;
 
 use super::{ClusterOperator, OperatorError};
-use crate::commands::cert::REPLACED_CERTIFICATE;
+use crate::commands::cert::replaced_certificates;
 
 impl ClusterOperator {
     /// Revokes a certificate on all nodes, or accepts it again with `undo`. `certificate` is its folder or its serial number. Returns
@@ -63,34 +63,30 @@ fn revoked_certificate(
         principal.is_ok_and(|principal| principal.role().kind() == RoleKind::Node)
     };
     if undo && read.uris().iter().any(is_of_node) {
-        let remedy = "it stays revoked, because a node that is down could refuse it for ever: renew it with \
+        let remedy = "a node's certificate stays revoked, because a peer that misses the undo could refuse it for ever: renew it with \
                       `unanimo cert node ID --replace`";
         return Err(failed(remedy.to_owned()));
     }
-    if let Some(replaced) = replaced_certificate(folder)
-        && replaced.serial() != read.serial()
-    {
+    let line = |listed: &Certificate, meaning: &str| {
+        let (serial, date) = (listed.serial(), expiry(listed).date());
+        format!("\n  {serial} is the {meaning} certificate, valid until {date}")
+    };
+    let replaced: String = replaced_certificates(folder)
+        .map_err(|error| failed(error.to_string()))?
+        .iter()
+        .filter(|(replaced, _)| replaced.serial() != read.serial())
+        .map(|(replaced, _)| line(replaced, "replaced"))
+        .collect();
+    if !replaced.is_empty() {
         return Err(failed(format!(
-            "it was renewed, and the replaced certificate has not expired. Repeat the command with a serial number instead of the \
-             folder:\n  \
-             {} is the replaced certificate, valid until {}\n  \
-             {} is the new certificate, valid until {}",
-            replaced.serial(),
-            expiry(&replaced).date(),
-            read.serial(),
-            expiry(&read).date()
+            "it was renewed, and a replaced certificate has not expired. Repeat the command with a serial number instead of the \
+             folder:{replaced}{}",
+            line(&read, "new")
         )));
     }
     let serial = read.serial().parse::<SerialNumber>();
     let serial = serial.map_err(|error| failed(error.to_string()))?;
     Ok((serial, Some(expiry(&read))))
-}
-
-/// The certificate that the last renewal replaced, unless it has expired.
-fn replaced_certificate(folder: &Path) -> Option<Certificate> {
-    let pem = std::fs::read(folder.join(REPLACED_CERTIFICATE)).ok()?;
-    let replaced = Certificate::from_pem(&pem).ok()?;
-    (replaced.expires() > SystemTime::now()).then_some(replaced)
 }
 
 fn expiry(certificate: &Certificate) -> Timestamp {

@@ -1,5 +1,5 @@
-//! One connection for each address. An address may lead to several nodes, as that of a load balancer does, so a call on a second connection
-//! could reach a follower after the first one has found the leader there.
+//! One connection for each address. A load balancer's address leads to several nodes, so a second connection to it could reach a follower
+//! although the first one reached the leader.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};

@@ -28,9 +28,9 @@ const RENEWAL_DAYS: u64 = 30;
 pub enum ClusterCondition {
     /// Nothing needs attention.
     Healthy,
-    /// A node leads, and something needs attention.
+    /// The cluster has a leader, but something needs attention.
     Degraded,
-    /// No node leads, so nothing is decided.
+    /// The cluster has no leader, so no transaction can be decided.
     Unavailable,
 }
 

@@ -87,7 +87,7 @@ impl ClusterStatus {
             Some(_) => format_count(self.behind(status), "entry behind", "entries behind"),
             None => format_count(status.applied_index, "entry applied", "entries applied"),
         };
-        // A deposed leader may still report that it leads.
+        // A deposed leader may still report itself as the leader.
         let leads = leader.is_some_and(|leader| leader.id == node.id);
         format!(
             "{}, {}, {log}, clock {:+} ms{disk}",
@@ -186,7 +186,7 @@ mod tests {
     use crate::commands::cluster::status::{ClusterCondition, LongWaits};
     use crate::commands::cluster::view::{ClusterView, NodeAnswer};
 
-    /// A cluster of which all nodes answer.
+    /// A cluster whose nodes all answer.
     fn cluster(answers: [v1::GetStatusReply; 3]) -> ClusterStatus {
         let nodes = answers.into_iter().map(|status| NodeView {
             id: status.node,

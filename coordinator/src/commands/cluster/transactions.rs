@@ -178,7 +178,7 @@ async fn read_pages(
             return Err(node.unsupported());
         }
         transactions.extend(page.transactions);
-        // Empty after the last page. The comparison also ends the loop if a faulty node repeats a page.
+        // `next_after` is empty on the last page. The comparison also ends the loop if a faulty node repeats a page.
         if page.next_after <= after {
             break match transactions.len() > limit {
                 true => Extent::Limited,
@@ -349,7 +349,7 @@ pub(super) fn member_state(member: &v1::MemberStatus) -> String {
     }
 }
 
-/// Rounds down for display: to tenths of a second (at least one) below ten seconds, and to seconds above.
+/// Rounds down for display: to tenths of a second (at least 100 ms) below ten seconds, and to whole seconds above.
 pub(super) fn round_for_display(ms: u64) -> Duration {
     match ms {
         0..10_000 => Duration::from_millis(ms.max(100) / 100 * 100),

@@ -114,10 +114,10 @@ impl ClusterView {
         Operator::over(&self.connections, &node.address)
     }
 
-    /// The node that leads and takes transactions.
+    /// The leader, if it is ready to accept transactions.
     pub(super) fn leader(&self) -> Option<&NodeView> {
         let ready = self.answering().filter(|(_, status)| status.ready);
-        // A deposed leader may still report that it leads.
+        // The highest term wins, because a deposed leader may still report itself as the leader.
         let latest = ready.max_by_key(|(_, status)| status.epoch);
         latest.map(|(node, _)| node)
     }
@@ -218,7 +218,7 @@ fn common_cluster(given: &[NodeView]) -> Result<ShownCluster, OperatorError> {
         let is_lost = same
             .clone()
             .any(|other| other.node == status.leader && !other.ready);
-        // Nodes of earlier versions do not say whether they hear from a leader.
+        // Ranks by `ready` first, because nodes of earlier versions do not report `hears_leader`.
         (
             !status.ready,
             is_lost || !status.hears_leader,

@@ -22,7 +22,8 @@ const PIECE_TIMEOUT: Duration = Duration::from_secs(900);
 
 /// Opens a backup and reads all of it. Changes nothing.
 pub(super) fn open(file: &Path) -> Result<(Arc<dyn DiskFile>, BackupContents), BackupError> {
-    // A pipe has the length 0, so an intact backup would count as damaged. Opening a named pipe may block.
+    // Accepts only regular files: a pipe reports a length of 0, so an intact backup would count as damaged. Opening a named pipe may also
+    // block.
     if fs::metadata(file).is_ok_and(|metadata| !metadata.is_file()) {
         return Err(BackupError::Unreadable {
             file: file.to_owned(),
@@ -122,7 +123,7 @@ async fn write(mut pieces: Streaming<BackupPiece>, to: &Path) -> Result<(), Back
             Ok(Err(error)) => return Err(BackupError::Interrupted(unanimo_proto::describe(&error))),
             Err(_) => {
                 return Err(BackupError::Interrupted(format!(
-                    "no answer for {PIECE_TIMEOUT:?}"
+                    "the stream timed out after {PIECE_TIMEOUT:?} without data"
                 )));
             }
         };

@@ -14,7 +14,7 @@ use crate::raft::{NodeId, StartError};
 #[derive(Debug, Error)]
 pub enum BackupError {
     /// The file is damaged, or is not a backup.
-    #[error("{file} is no usable backup: {source}; unpack it if it is compressed, or use another one", file = file.display())]
+    #[error("{file} is not a usable backup: {source}; unpack it if it is compressed, or use another one", file = file.display())]
     Unusable {
         /// Path of the backup.
         file: PathBuf,
@@ -49,9 +49,9 @@ pub enum BackupError {
     /// A configuration file cannot be used.
     #[error(transparent)]
     Config(#[from] ConfigError),
-    /// The backup is of another cluster.
+    /// The backup belongs to another cluster.
     #[error(
-        "the data belongs to cluster {found}, but the configuration is for cluster {expected}: correct the key cluster in it"
+        "the data belongs to cluster {found}, but the configuration is for cluster {expected}: correct the configuration key `cluster`"
     )]
     OtherCluster {
         /// The cluster of the backup.
@@ -68,7 +68,7 @@ pub enum BackupError {
     NoIdentity,
     /// The new node's id was used in the lost cluster.
     #[error(
-        "the lost cluster has had a node {node}, and ids are never used again: use {free} or a higher one in the configuration, with a \
+        "the lost cluster had a node {node}, and ids are never used again: use {free} or a higher one in the configuration, with a \
          certificate of its own"
     )]
     UsedId {
@@ -98,7 +98,7 @@ pub enum BackupError {
         /// Cluster time in the backup.
         time: Timestamp,
     },
-    /// The data folder of the new node has contents.
+    /// The data folder of the new node is not empty.
     #[error("the data folder {folder} is not empty, and is unchanged: name an empty one in the configuration", folder = folder.display())]
     NotEmpty {
         /// The new node's data folder.
@@ -107,7 +107,7 @@ pub enum BackupError {
     /// The surviving node and the new node have the same data folder.
     #[error(
         "both nodes have the data folder {folder}, and the new one needs its own: move the data of the remaining node, and name its folder \
-         in the file of --from (key data)",
+         in the file given to --from (key `data`)",
         folder = folder.display()
     )]
     SameFolder {
@@ -115,7 +115,7 @@ pub enum BackupError {
         folder: PathBuf,
     },
     /// The folder holds no node's data.
-    #[error("the data folder {folder} contains no Raft log: correct the key data in its configuration", folder = folder.display())]
+    #[error("the data folder {folder} contains no Raft log: correct the key `data` in its configuration", folder = folder.display())]
     NoData {
         /// The value of the configuration key `data`.
         folder: PathBuf,

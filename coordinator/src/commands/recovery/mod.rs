@@ -169,7 +169,7 @@ async fn resolve(
         let decision = match resolve_one(leader, request).await {
             Ok(Outcome(decision)) => decision,
             Err(error) if decided.is_empty() => return Err(error),
-            // The error may say that nothing was changed, which holds for this transaction only.
+            // Lists the transactions decided so far, because an error's "nothing was changed" covers only the failed transaction.
             Err(error) => {
                 let (decided, error) = (decided.join(", "), error_chain(&*error));
                 return Err(format!("{decided}; the command stopped at {transaction}: {error}").into());
@@ -198,4 +198,62 @@ async fn resolve_one(
 ) -> Result<Outcome, Box<dyn Error>> {
     let reply = leader.resolve_transaction(request).await?;
     Ok(Outcome::try_from(reply.outcome)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::convert::Infallible;
+    use std::future::ready;
+
+    use bytes::Bytes;
+    use http_body_util::{BodyExt as _, Full};
+    use prost::Message as _;
+    use tokio::net::TcpListener;
+    use tonic::body::Body;
+    use tonic::transport::Server;
+    use tonic::transport::server::TcpIncoming;
+    use unanimo_core::{Decision, Timestamp};
+    use unanimo_proto::v1::ResolveTransactionReply;
+
+    use super::*;
+
+    fn id(number: u64) -> TransactionId {
+        TransactionId::new(Timestamp::from_unix_ms(number), 1)
+    }
+
+    /// Commits transaction 1, and replies without an outcome for any other.
+    async fn stub_leader(request: http::Request<Body>) -> Result<http::Response<Body>, Infallible> {
+        // A gRPC frame starts with a compression flag and four bytes of length.
+        let frame = request.into_body().collect().await.unwrap().to_bytes();
+        let request = ResolveTransactionRequest::decode(&frame[5..]).unwrap();
+        let mut reply = ResolveTransactionReply::default();
+        if request.transaction == id(1).to_string() {
+            reply.outcome = Some(Outcome(Decision::Commit).into());
+        }
+        let mut frame = vec![0, 0, 0, 0, reply.encoded_len() as u8];
+        frame.extend(reply.encode_to_vec());
+        let mut trailers = http::HeaderMap::new();
+        trailers.insert("grpc-status", http::HeaderValue::from_static("0"));
+        let body = Full::new(Bytes::from(frame)).with_trailers(ready(Some(Ok(trailers))));
+        Ok(http::Response::new(Body::new(body)))
+    }
+
+    #[tokio::test]
+    async fn the_resolved_transactions_are_listed_after_a_malformed_reply() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let leader = Operator::of(&listener.local_addr().unwrap().to_string()).unwrap();
+        let incoming = TcpIncoming::from(listener);
+        let server = Server::builder().serve_with_incoming(tower::service_fn(stub_leader), incoming);
+        let ids = [id(1), id(2)];
+        let error = tokio::select! {
+            resolved = resolve(&leader, OperatorDecision::Commit, &ids, "test") => resolved.unwrap_err(),
+            ended = server => panic!("the stub has stopped: {ended:?}"),
+        };
+        let [first, second] = ids;
+        let malformed = Outcome::try_from(ResolveTransactionReply::default().outcome).unwrap_err();
+        assert_eq!(
+            error.to_string(),
+            format!("{first} is committed; the command stopped at {second}: {malformed}")
+        );
+    }
 }

@@ -1,4 +1,4 @@
-//! Makes the data folder of the first node of a cluster that continues with the state of a lost one.
+//! Creates the data folder of a new cluster's first node from the state of a lost cluster.
 
 use std::fs;
 use std::io::ErrorKind;
@@ -62,7 +62,7 @@ pub(super) async fn recover(from: &Path, config: &Path, accepts_loss: bool) -> R
         let folder = config.data;
         return Err(BackupError::SameFolder { folder });
     }
-    // Opening the log would create it.
+    // Checks for the log first, because opening a missing log would create an empty one.
     if !survivor.data.join(LOG).is_dir() {
         let folder = survivor.data;
         return Err(BackupError::NoData { folder });

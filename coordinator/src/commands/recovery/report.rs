@@ -1,4 +1,4 @@
-//! The output of the commands for backups.
+//! The output of `unanimo backup`, `restore` and `recover`.
 
 use std::fmt::Write as _;
 use std::path::Path;

@@ -19,7 +19,7 @@ use crate::driver::state::in_doubt::InDoubtTransaction;
 use crate::driver::state::inbox::{TaskRequest, TransactionProgress};
 use crate::driver::{Driver, DriverError};
 
-/// Timeout for the reply of a transaction's task. A task that ends meanwhile does not reply.
+/// Timeout for the reply of a transaction's task. A task that ends before it reads the request does not reply.
 const TASK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A transaction, as far as this node knows it.
@@ -110,17 +110,17 @@ impl Driver {
         // Reads the watermark before the record: if the id is already closed and the later read finds no record, there will never be one.
         let horizon = shared.horizon()?;
         if let Some(record) = shared.record(transaction)? {
-            self.requests.doubts.remove(transaction);
+            self.requests.in_doubt.remove(transaction);
             let progress = progress.map(|(_, progress)| progress);
             return Ok(Some(shared.decided(transaction, record, progress)));
         }
         let active = progress.and_then(|(started, progress)| undecided(transaction, started, progress));
-        let doubt = self.requests.doubts.get(transaction);
-        let doubt = doubt.map(|doubt| in_doubt(transaction, doubt));
-        Ok(match (active, doubt) {
+        let entry = self.requests.in_doubt.get(transaction);
+        let in_doubt = entry.map(|entry| in_doubt(transaction, entry));
+        Ok(match (active, in_doubt) {
             // The members may have been in doubt long before this leader adopted the transaction.
-            (Some(active), Some(doubt)) => Some(KnownTransaction {
-                since: active.since.max(doubt.since),
+            (Some(active), Some(in_doubt)) => Some(KnownTransaction {
+                since: active.since.max(in_doubt.since),
                 ..active
             }),
             (Some(active), None) => Some(active),
@@ -130,7 +130,7 @@ impl Driver {
                 since: Duration::ZERO,
                 members: Vec::new(),
             }),
-            (None, doubt) => doubt,
+            (None, in_doubt) => in_doubt,
         })
     }
 }
@@ -265,9 +265,9 @@ fn failed_deliveries(progress: TransactionProgress) -> BTreeMap<ParticipantId, F
     }
 }
 
-fn in_doubt(transaction: TransactionId, doubt: InDoubtTransaction) -> KnownTransaction {
+fn in_doubt(transaction: TransactionId, entry: InDoubtTransaction) -> KnownTransaction {
     let member = |participant: &ParticipantId| {
-        let state = match doubt.inquired.get(participant) {
+        let state = match entry.inquired.get(participant) {
             Some(at) => MemberProgress::InDoubt { ago: at.elapsed() },
             None => MemberProgress::Unknown,
         };
@@ -276,8 +276,8 @@ fn in_doubt(transaction: TransactionId, doubt: InDoubtTransaction) -> KnownTrans
     KnownTransaction {
         transaction,
         state: TransactionState::InDoubt,
-        since: doubt.since.elapsed(),
-        members: doubt.members.iter().map(member).collect(),
+        since: entry.since.elapsed(),
+        members: entry.members.iter().map(member).collect(),
     }
 }
 

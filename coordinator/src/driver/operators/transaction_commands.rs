@@ -1,4 +1,4 @@
-//! Commands of operators for single transactions. [`unanimo_core::coordinator`] decides which transactions may be aborted. No command
+//! Operator commands for individual transactions. [`unanimo_core::coordinator`] decides which transactions may be aborted. No command
 //! changes a decision.
 
 use thiserror::Error;
@@ -31,7 +31,7 @@ pub(crate) enum SettleError {
         participant: ParticipantId,
     },
     #[error(
-        "participant {participant} does not acknowledge the decision: {error}. If it has just tried the decision again, or was restarted, \
+        "participant {participant} did not acknowledge the decision: {error}. If it has just retried the decision, or was restarted, \
          repeat the command. If its version does not support this command, its service has to call `Participant::settle_branch`"
     )]
     Refused {
@@ -69,8 +69,8 @@ impl Driver {
         }
     }
 
-    /// Tells a member that an operator has applied the decision to its data. Returns the decision. If the member does not answer, an abort
-    /// counts as acknowledged.
+    /// Tells a member that an operator has applied the decision to the member's data. Returns the decision. If the member does not answer,
+    /// an abort counts as acknowledged.
     pub(crate) async fn settle_branch(
         &self,
         transaction: TransactionId,
@@ -108,7 +108,7 @@ impl Driver {
         let settled = shared.participants.settle(&participant, &call, &messages).await;
         let witness = match settled {
             Ok(TransactionInput::Acknowledged { witness, .. }) => witness,
-            Ok(other) => unreachable!("a decision was delivered, the participant answered {other:?}"),
+            Ok(other) => unreachable!("unexpected reply to a delivered decision: {other:?}"),
             Err(error) => {
                 let (is_without_reply, error) = (is_without_reply(&error), one_line(&error));
                 match (is_without_reply, record.needs_acknowledgements()) {
@@ -134,7 +134,7 @@ impl Driver {
 }
 
 impl DriverState {
-    /// Tells the task of a transaction that a member has acknowledged, so that it stops delivering the decision. Includes the witness,
+    /// Reports a member's acknowledgement to the transaction's task, which then stops delivering to that member. Includes the witness,
     /// because the task records the acknowledgements of all members again.
     fn end_delivery(&self, transaction: TransactionId, participant: ParticipantId, witness: Option<Witness>) {
         if let Some(active) = self.running().get(&transaction) {

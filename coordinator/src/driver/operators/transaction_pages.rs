@@ -61,23 +61,23 @@ impl Driver {
     ) -> Result<(Vec<KnownTransaction>, Option<TransactionId>), DriverError> {
         let shared: &DriverState = &self.shared;
         let mut end = PageEnd::default();
-        let doubts = self.requests.doubts.after(after, PAGE);
+        let in_doubt = self.requests.in_doubt.after(after, PAGE);
         end.may_continue_after(
-            doubts
+            in_doubt
                 .last()
-                .filter(|_| doubts.len() == PAGE)
+                .filter(|_| in_doubt.len() == PAGE)
                 .map(|(last, _)| *last),
         );
         let mut found: BTreeSet<TransactionId> =
-            doubts.into_iter().map(|(transaction, _)| transaction).collect();
+            in_doubt.into_iter().map(|(transaction, _)| transaction).collect();
         // Active transactions are read before the table, so that a transaction that is decided between the two reads is not missed.
         found.extend(shared.undecided(after, filter.older_than, &mut end));
         let decided = shared.replica.unended_async(after, PAGE).await;
         let decided = decided.map_err(DriverError::storage)?;
         // A short page does not mean that the table has no more, because transactions may end while the page is read.
         end.may_continue_after(decided.last().map(|(last, _)| *last));
-        // Filters by the records first, to wake fewer tasks. No transaction is lost: a record's unacknowledged members are a superset of
-        // the actual ones.
+        // Filters by the records first, to wake fewer tasks. The filter misses no transaction: a record's unacknowledged members are a
+        // superset of the actual ones.
         let decided = decided
             .into_iter()
             .map(|(transaction, record)| shared.decided(transaction, record, None));
@@ -95,7 +95,7 @@ impl Driver {
 }
 
 impl DriverState {
-    /// Scans a page of active transactions after `after`, and returns the undecided ones that have been active for this long.
+    /// Scans a page of active transactions after `after`, and returns the undecided ones that have been active for at least `older_than`.
     fn undecided(
         &self,
         after: Option<TransactionId>,

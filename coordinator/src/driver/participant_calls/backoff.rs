@@ -5,10 +5,10 @@ use std::time::Duration;
 use unanimo_core::participant::Backoff;
 
 const INITIAL_BACKOFF: Duration = Duration::from_millis(20);
-/// Short, because a restarted participant holds its locks until it gets the decision, and other transactions wait for them.
+/// Short, because a restarted participant holds its locks until it gets the decision, and other transactions wait for those locks.
 const MAX_BACKOFF: Duration = Duration::from_millis(500);
 
-/// A new backoff. Its initial delay follows the first failed call.
+/// A new backoff, whose initial delay applies after the first failed call.
 pub(super) fn call_backoff() -> Backoff {
     Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF)
 }

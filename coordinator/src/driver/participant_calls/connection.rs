@@ -93,7 +93,7 @@ impl ParticipantConnection {
         self.liveness.dead().is_cancelled()
     }
 
-    /// Whether further calls need a new connection. Calls in progress end on this one.
+    /// Whether further calls need a new connection. Calls in flight finish on the old connection.
     pub(super) fn is_outdated(&self, renewals: u64) -> bool {
         // The connection to a failing address is kept, because it records the failure.
         self.is_dead() || (self.renewals != renewals && !self.is_failing())

@@ -23,7 +23,7 @@ const WINDOW: usize = 1024;
 /// after its return until the sweep has read the remaining decisions.
 const MAX_WAITING: usize = 1024;
 
-/// The windows of all participants that a decision was delivered to.
+/// One window per participant, created on first use.
 #[derive(Default)]
 pub(crate) struct DeliveryWindows {
     windows: Mutex<BTreeMap<ParticipantId, Arc<DeliveryWindow>>>,
@@ -42,7 +42,7 @@ impl DeliveryWindows {
         window
     }
 
-    /// Whether the window of any of these members has room. If not, the sweep is due when one of them is reachable again.
+    /// Whether the window of any of these members has room. A member whose window is full triggers a sweep once it is reachable again.
     pub(crate) fn have_room(&self, members: &Members) -> bool {
         // No short circuit: each full window has to record that a delivery was left to the sweep.
         let full = members.iter().filter(|member| self.of(member).is_full());
@@ -319,7 +319,7 @@ mod tests {
         });
         participant.is_reachable.store(true, Ordering::SeqCst);
         while !hanging.is_finished() {
-            // Longer than a hanging call, so that at least one ends without a reply meanwhile.
+            // Longer than a hanging call, so that at least one call times out during the sleep.
             sleep(Duration::from_secs(6)).await;
             let begun = Instant::now();
             assert!(deliver(Arc::clone(&window), Arc::clone(&participant)).await);

@@ -17,8 +17,8 @@ use crate::raft::is_connection_refused;
 /// Timeout of a branch query. Short, because an operator waits for the answer. A participant spends at most half of this time querying its
 /// database.
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// How long a participant whose data is reported as lost is polled before it counts as stopped. The period is longer than a machine may
-/// stall.
+/// How long a participant whose data is reported as lost is polled before it counts as stopped. Long enough to outlast a stall of its
+/// machine.
 const STOPPED_AFTER: Duration = Duration::from_secs(20);
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 /// Maximum number of lock holders in a reply.

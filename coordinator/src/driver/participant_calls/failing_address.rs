@@ -9,7 +9,7 @@ use unanimo_core::ParticipantId;
 
 use crate::metrics;
 
-/// An address that gets no calls while others answer. The metric counts it until it is dropped.
+/// An address that gets no calls while others answer. The gauge of failing addresses counts it until this guard is dropped.
 pub(super) struct FailingAddress {
     participant: ParticipantId,
     address: String,

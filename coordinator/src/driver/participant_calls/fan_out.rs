@@ -82,7 +82,7 @@ impl FanOut {
         };
         let span = self.messages.call_span(&participant, &call);
         let message = participants.wrap_message(self.messages.build(&participant, &call), &span);
-        // Added first, because the reply may come before `send` returns.
+        // Adds the call to the reply set before sending it, because the reply may come before `send` returns.
         let sent = SentCall::new(span, participant, call, permit, Arc::clone(&connection));
         let number = self.replies.add(sent);
         let listener = Arc::clone(&self.replies);
@@ -119,7 +119,7 @@ impl FanOut {
         }
     }
 
-    /// Takes the outcomes that have arrived since the last call.
+    /// Takes the outcomes that have arrived since the last `take`.
     pub(crate) fn take(&mut self) -> Vec<CallOutcome> {
         let replies = self.replies.take();
         let mut outcomes = Vec::with_capacity(replies.len() + self.retried.len());
@@ -143,7 +143,6 @@ impl FanOut {
         outcomes
     }
 
-    /// The span of the transaction.
     pub(crate) fn span(&self) -> &Span {
         &self.messages.span
     }
@@ -161,7 +160,6 @@ impl FanOut {
         failures.map(TransactionFailures::list).unwrap_or_default()
     }
 
-    /// Cancels the calls.
     pub(crate) fn cancel(&mut self) {
         if !self.replies.reset_if_done() {
             self.replies.close(&self.pending);

@@ -159,7 +159,7 @@ impl HealthRegistry {
         members.any(|health| health.overdue_votes.load(Ordering::Relaxed) > 0)
     }
 
-    /// Ends the record of a participant that is removed from the cluster.
+    /// Retires the record of a participant that is removed from the cluster.
     pub(super) fn remove(&self, participant: &ParticipantId) {
         let removed = self.lock().known.remove(participant);
         if let Some(health) = removed {
@@ -167,7 +167,7 @@ impl HealthRegistry {
         }
     }
 
-    /// Ends all records at the end of a leadership.
+    /// Retires all records at the end of a leadership.
     pub(super) fn clear(&self) {
         let ended = LeadershipHealth {
             has_ended: true,
@@ -347,7 +347,7 @@ impl ParticipantHealth {
             }
             Failure::FaultyReplies => tracing::warn!(
                 %participant, address, error,
-                "participant breaks the protocol: its reply does not count, and the call is retried; correct the participant"
+                "participant breaks the protocol: its reply is discarded, and the call is retried; correct the participant"
             ),
             Failure::NoVote => tracing::warn!(
                 %participant, address, error,
@@ -418,7 +418,7 @@ mod tests {
     async fn a_failure_clears_when_the_failed_kind_of_call_succeeds() {
         let (registry, health, name) = health();
         let failure = || registry.report(&name).and_then(|report| report.failure);
-        assert_eq!(registry.report(&name), None, "not called yet");
+        assert_eq!(registry.report(&name), None, "no report before the first call");
         let cases = [
             (Status::unavailable("x"), Failure::Unavailable),
             (Status::deadline_exceeded("x"), Failure::Unavailable),
@@ -438,7 +438,11 @@ mod tests {
         assert_eq!(failure(), Some(Failure::NoVote));
         registry.clear();
         health.note_failure(Reply::Vote, ADDRESS, &Status::unavailable("late"));
-        assert_eq!(registry.report(&name), None, "another node leads");
+        assert_eq!(
+            registry.report(&name),
+            None,
+            "a former leader must report nothing"
+        );
     }
 
     #[test]
@@ -454,7 +458,10 @@ mod tests {
         assert_eq!(registry.report(&name), None);
         registry.begin();
         miss();
-        assert!(registry.report(&name).is_some(), "this node leads again");
+        assert!(
+            registry.report(&name).is_some(),
+            "a re-elected leader must report health"
+        );
     }
 
     #[tokio::test(start_paused = true)]
@@ -467,10 +474,16 @@ mod tests {
         let miss = || health.record_missing_vote(ADDRESS, Duration::from_secs(1));
         miss();
         tokio::time::advance(MISSED_VOTE_TTL * 10).await;
-        assert!(is_failing(), "no reply since the missed vote");
+        assert!(
+            is_failing(),
+            "a missed vote must not expire without a later reply"
+        );
         health.add_overdue_vote();
         health.note_success(Reply::Acknowledgement);
-        assert!(is_failing(), "a transaction waits for its vote");
+        assert!(
+            is_failing(),
+            "a missed vote must not expire while a vote is overdue"
+        );
         health.remove_overdue_vote();
         assert!(!is_failing());
         // Each transaction aborts, and the participant acknowledges that.
@@ -495,7 +508,7 @@ mod tests {
             health.note_failure(Reply::Vote, ADDRESS, &Status::unknown("x"));
             tokio::time::advance(lasted).await;
             health.note_failure(Reply::Vote, ADDRESS, &Status::unknown("x"));
-            // Another member has voted No, and this one acknowledges the abort.
+            // Another member has voted No, and participant `a` acknowledges the abort.
             health.note_success(Reply::Acknowledgement);
             assert!(is_failing());
             tokio::time::advance(MISSED_VOTE_TTL).await;

@@ -41,14 +41,14 @@ pub(super) struct Liveness {
 }
 
 struct Calls {
-    /// Calls without a reply.
+    /// Number of calls in flight.
     open: AtomicUsize,
     replies: AtomicU64,
     some_open: Notify,
     dead: CancellationToken,
 }
 
-/// Guard of a call without a reply.
+/// Drop guard: counts a call as in flight.
 pub(super) struct OpenCall(Arc<Calls>);
 
 impl Drop for OpenCall {
@@ -58,7 +58,7 @@ impl Drop for OpenCall {
 }
 
 impl Liveness {
-    /// Starts watching the connection. If its address is `failing`, first probes it until it replies.
+    /// Starts watching the connection. If its address is `failing`, first probes the address until a reply arrives.
     pub(super) fn watch(channel: Channel, failing: Option<FailingAddress>) -> Self {
         let calls = Arc::new(Calls {
             open: AtomicUsize::new(0),

@@ -9,7 +9,7 @@ use crate::metrics::Reply;
 
 /// A call to one member of a transaction.
 pub(crate) enum MemberCall {
-    /// Requests its vote.
+    /// Requests the member's vote.
     Prepare {
         /// None if the member already has the operation.
         operation: Option<Operation>,
@@ -19,7 +19,7 @@ pub(crate) enum MemberCall {
 }
 
 impl MemberCall {
-    /// The kind of reply that it expects.
+    /// The kind of reply that the call expects.
     pub(super) fn reply(&self) -> Reply {
         match self {
             Self::Prepare { .. } => Reply::Vote,

@@ -163,7 +163,7 @@ impl ReplySet {
         Poll::Pending
     }
 
-    /// Takes the replies that have arrived since the last call.
+    /// Takes the replies that have arrived since the last `take`.
     pub(super) fn take(&self) -> Vec<CallResult> {
         std::mem::take(&mut self.lock().replies)
     }

@@ -16,7 +16,6 @@ use super::failing_address::can_fail_over;
 use super::messages::{MemberCall, Messages};
 use crate::metrics::{self, Alarm};
 
-/// An attempt that failed.
 pub(super) struct FailedAttempt {
     /// The permit from the delivery window; None for a Prepare.
     pub(super) permit: Option<Permit>,
@@ -69,9 +68,9 @@ impl Retry {
             if can_fail_over(&error) {
                 continue;
             }
-            let pause = backoff.next_delay();
+            let delay = backoff.next_delay();
             let Some(permit) = permit else {
-                sleep(retry_after(&error).unwrap_or(pause)).await;
+                sleep(retry_after(&error).unwrap_or(delay)).await;
                 continue;
             };
             if rejects_only_this_call(&error) {
@@ -84,9 +83,9 @@ impl Retry {
                 window.leave_to_sweep();
                 return None;
             }
-            // The window paces the probes of an unreachable participant.
+            // Skips the backoff for an unreachable participant, because the delivery window paces the probes.
             if !window.is_unreachable() {
-                sleep(pause).await;
+                sleep(delay).await;
             }
         }
     }

@@ -1,4 +1,4 @@
-//! Requests of clients: to commit or abort a transaction, and for its outcome.
+//! Client requests: commit or abort a transaction, or query its outcome.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -60,7 +60,7 @@ impl Driver {
         }
     }
 
-    /// Requests an abort from an active transaction, and returns its decision. None if its task has ended meanwhile, with or without a
+    /// Asks an active transaction's task to abort, and returns the decision. None if the task has already ended, with or without a
     /// decision.
     pub(in crate::driver) async fn abort_active(
         &self,

@@ -64,7 +64,7 @@ impl Driver {
                 transaction,
                 watermark,
             }),
-            other => unreachable!("a key binding was proposed, the table applied {other:?}"),
+            other => unreachable!("unexpected result of a key binding: {other:?}"),
         }
     }
 }

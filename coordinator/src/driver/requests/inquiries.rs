@@ -1,4 +1,4 @@
-//! Inquiries of branches in doubt (R5, R6).
+//! Inquiries about branches in doubt (R5, R6).
 
 use tokio::time::Instant;
 use unanimo_core::coordinator::{self, Freshness, InquiryStep};
@@ -11,7 +11,7 @@ use crate::driver::{Driver, DriverError};
 impl Driver {
     /// Notes that a participant has inquired about a transaction that is undecided.
     pub(crate) fn note_in_doubt(&self, inquirer: &ParticipantId, inquiry: &Inquiry) {
-        self.requests.doubts.add(inquirer, inquiry, Instant::now());
+        self.requests.in_doubt.add(inquirer, inquiry, Instant::now());
     }
 
     /// The decision for a branch in doubt, if this node has applied one.

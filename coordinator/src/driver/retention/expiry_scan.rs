@@ -49,7 +49,7 @@ impl<Cursor: Clone> ExpiryScan<Cursor> {
             if !expired.is_empty() {
                 drop_expired(expired).await?;
             }
-            // Set after the drop, so that a failed drop is retried.
+            // Advances the cursor only after the drop, so that a failed drop is retried.
             self.after = Some(last);
             self.kept += kept;
             // A page without expired entries has no other await point, and the task must be cancellable when the leadership ends.

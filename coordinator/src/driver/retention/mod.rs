@@ -38,7 +38,7 @@ pub(super) async fn run(weak: &Weak<DriverState>, term: u64) {
     }
     loop {
         let Some(shared) = weak.upgrade() else { return };
-        // The initial settings must be recorded before the first cluster time, because a cluster with a time no longer counts as new.
+        // The initial settings must be recorded before the first cluster time, because a cluster counts as new only until then.
         if began.elapsed() < FIRST_SETTINGS_TIMEOUT
             && shared.is_new()
             && shared.try_initialize_settings().await.is_err()
@@ -50,7 +50,7 @@ pub(super) async fn run(weak: &Weak<DriverState>, term: u64) {
             continue;
         }
         if let Err(error) = advance(&shared).await {
-            // A delay only extends retention.
+            // A failure is harmless: it only makes the table retain records for longer.
             tracing::debug!(%error, "cluster time was not advanced; retrying at the next step");
         }
         if let Err(error) = drop_expired(&shared, &mut records, &mut keys).await {
@@ -58,12 +58,12 @@ pub(super) async fn run(weak: &Weak<DriverState>, term: u64) {
         }
         let step = time_step(shared.window());
         // Polls faster until a majority's clocks are read, because until then the leader refuses ids that are far ahead of cluster time.
-        let pause = match shared.time.majority_time() {
+        let delay = match shared.time.majority_time() {
             None => step.min(CLOCK_POLL_INTERVAL),
             Some(_) => step,
         };
         drop(shared);
-        sleep(pause).await;
+        sleep(delay).await;
     }
 }
 
@@ -110,8 +110,8 @@ async fn drop_expired(
         page.map_err(DriverError::storage)
     };
     let forget = async |transactions: Vec<TransactionId>| {
-        // An abort expires even while its task delivers it to an unreachable member. The task ends first, because a proposal that times
-        // out may still be applied.
+        // An abort expires even while its task delivers it to an unreachable member. The task is stopped before the drop is proposed,
+        // because a proposal that times out may still be applied.
         for transaction in &transactions {
             if let Some(active) = shared.running().get(transaction) {
                 active.inbox.send(TaskRequest::Stop);

@@ -24,7 +24,7 @@ pub(in crate::driver) struct InDoubtTransactions(Mutex<InDoubtMap>);
 
 #[derive(Default)]
 struct InDoubtMap {
-    doubts: BTreeMap<TransactionId, InDoubtTransaction>,
+    transactions: BTreeMap<TransactionId, InDoubtTransaction>,
     pruned_at: Option<Instant>,
 }
 
@@ -46,22 +46,22 @@ impl InDoubtTransaction {
 
 impl InDoubtMap {
     fn prune(&mut self, now: Instant) {
-        self.doubts.retain(|_, doubt| doubt.is_current(now));
+        self.transactions.retain(|_, entry| entry.is_current(now));
         self.pruned_at = Some(now);
     }
 
     /// Makes room for a transaction. False if the map is full of older ones.
     fn make_room(&mut self, transaction: TransactionId, now: Instant) -> bool {
-        if self.doubts.contains_key(&transaction) || self.doubts.len() < MAX_IN_DOUBT {
+        if self.transactions.contains_key(&transaction) || self.transactions.len() < MAX_IN_DOUBT {
             return true;
         }
         if self.pruned_at.is_none_or(|at| now - at >= PRUNE_INTERVAL) {
             self.prune(now);
         }
-        if self.doubts.len() < MAX_IN_DOUBT {
+        if self.transactions.len() < MAX_IN_DOUBT {
             return true;
         }
-        let last = self.doubts.last_entry();
+        let last = self.transactions.last_entry();
         let last = last.filter(|last| *last.key() > transaction);
         last.map(|last| last.remove()).is_some()
     }
@@ -73,15 +73,15 @@ impl InDoubtTransactions {
         if !known.make_room(inquiry.transaction, now) {
             return;
         }
-        let doubt = known
-            .doubts
+        let entry = known
+            .transactions
             .entry(inquiry.transaction)
             .or_insert_with(|| InDoubtTransaction {
                 members: inquiry.members.clone(),
                 since: now,
                 inquired: BTreeMap::new(),
             });
-        doubt.inquired.insert(inquirer.clone(), now);
+        entry.inquired.insert(inquirer.clone(), now);
     }
 
     /// The first `limit` transactions after `after`.
@@ -93,20 +93,21 @@ impl InDoubtTransactions {
         let mut known = self.lock();
         known.prune(Instant::now());
         let from = after.map_or(Bound::Unbounded, Bound::Excluded);
-        let found = known.doubts.range((from, Bound::Unbounded)).take(limit);
+        let found = known.transactions.range((from, Bound::Unbounded)).take(limit);
         found
-            .map(|(transaction, doubt)| (*transaction, doubt.clone()))
+            .map(|(transaction, entry)| (*transaction, entry.clone()))
             .collect()
     }
 
     pub(in crate::driver) fn get(&self, transaction: TransactionId) -> Option<InDoubtTransaction> {
-        let known = self.lock().doubts.get(&transaction).cloned();
-        known.filter(|doubt| doubt.is_current(Instant::now()))
+        let known = self.lock().transactions.get(&transaction).cloned();
+        known.filter(|entry| entry.is_current(Instant::now()))
     }
 
-    /// Drops a transaction that an operator's lookup has found decided. Other entries expire, which keeps this lock off the commit path.
+    /// Drops a transaction that an operator's lookup has found decided. Other entries are left to expire, which keeps this lock off the
+    /// commit path.
     pub(in crate::driver) fn remove(&self, transaction: TransactionId) {
-        self.lock().doubts.remove(&transaction);
+        self.lock().transactions.remove(&transaction);
     }
 
     fn lock(&self) -> MutexGuard<'_, InDoubtMap> {
@@ -134,28 +135,28 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn the_oldest_transactions_are_kept_until_their_ttl_expires() {
-        let doubts = InDoubtTransactions::default();
+        let transactions = InDoubtTransactions::default();
         for number in (1..=MAX_IN_DOUBT as u64 + 7).rev() {
-            doubts.add(&participant(), &inquiry(number), Instant::now());
+            transactions.add(&participant(), &inquiry(number), Instant::now());
         }
         let first = inquiry(1).transaction;
-        let page = doubts.after(None, usize::MAX);
+        let page = transactions.after(None, usize::MAX);
         assert_eq!((page.len(), page[0].0), (MAX_IN_DOUBT, first));
-        assert_eq!(doubts.after(Some(first), 1)[0].0, inquiry(2).transaction);
+        assert_eq!(transactions.after(Some(first), 1)[0].0, inquiry(2).transaction);
         tokio::time::advance(IN_DOUBT_TTL / 2).await;
-        doubts.add(&participant(), &inquiry(5), Instant::now());
+        transactions.add(&participant(), &inquiry(5), Instant::now());
         tokio::time::advance(IN_DOUBT_TTL / 2).await;
-        assert!(doubts.get(first).is_none());
-        let left = doubts.after(None, usize::MAX);
+        assert!(transactions.get(first).is_none());
+        let left = transactions.after(None, usize::MAX);
         assert_eq!(left.len(), 1);
         assert_eq!(left[0].1.since.elapsed(), IN_DOUBT_TTL);
         // Expired entries make room for new ones.
         for number in 1..=MAX_IN_DOUBT as u64 {
-            doubts.add(&participant(), &inquiry(number), Instant::now());
+            transactions.add(&participant(), &inquiry(number), Instant::now());
         }
         tokio::time::advance(IN_DOUBT_TTL).await;
         let next = inquiry(u64::from(u32::MAX));
-        doubts.add(&participant(), &next, Instant::now());
-        assert!(doubts.get(next.transaction).is_some());
+        transactions.add(&participant(), &next, Instant::now());
+        assert!(transactions.get(next.transaction).is_some());
     }
 }

@@ -1,4 +1,4 @@
-//! Requests to the task of a transaction. The task takes them in order, all at once.
+//! Requests to the task of a transaction. The task drains the queue in order.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -20,7 +20,8 @@ pub(crate) enum TaskRequest {
     Recorded(DecisionRecord),
     /// Requests the progress of the transaction. The channel closes without a reply if the task has ended.
     Inspect(oneshot::Sender<TransactionProgress>),
-    /// Ends the task, because this node is no longer the leader, or the record of its decision has expired. Members in doubt inquire.
+    /// Ends the task, because this node is no longer the leader, or the record of its decision has expired. Members in doubt get the
+    /// decision by inquiry.
     Stop,
 }
 
@@ -51,7 +52,7 @@ impl Inbox {
         self.received.notify_one();
     }
 
-    /// Resolves after a request.
+    /// Resolves when a request arrives.
     pub(in crate::driver) fn received(&self) -> Notified<'_> {
         self.received.notified()
     }

@@ -1,6 +1,6 @@
 //! Transactions that may have been decided by the lost cluster that this one replaces, and their members in doubt.
 //!
-//! In memory only: members in doubt inquire again, so a new leader knows them within seconds.
+//! In memory only: members in doubt inquire again, so a new leader rebuilds this state within seconds.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};

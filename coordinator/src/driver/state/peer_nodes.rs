@@ -34,7 +34,7 @@ pub(in crate::driver) enum RecordOutcome {
     Unknown,
 }
 
-/// The other nodes, to be called at their addresses.
+/// Client for the admin service of the other nodes.
 pub(in crate::driver) struct PeerNodes {
     cluster: ClusterId,
     connector: Arc<dyn Connector>,

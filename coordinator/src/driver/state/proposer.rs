@@ -96,7 +96,8 @@ impl Proposer {
         self.enqueue(command, ACKNOWLEDGEMENT_LINGER).map(drop)
     }
 
-    /// Queues the command before returning, unless the queue is full, so that the returned future does not hold it and stays small.
+    /// Queues the command before returning, unless the queue is full, so that the returned future does not hold the command and stays
+    /// small.
     fn enqueue(
         &self,
         command: Command,
@@ -168,7 +169,7 @@ fn add(entry: &mut Vec<QueuedCommand>, next: QueuedCommand) {
 async fn collect(pending: &mut mpsc::Receiver<QueuedCommand>, entry: &mut Vec<QueuedCommand>) -> bool {
     let (mut due, mut batch_size): (Option<Instant>, usize) = (None, 0);
     loop {
-        // Both arms are cancel safe: `recv` takes nothing when it loses, and the sleep is created again.
+        // Both arms are cancel safe: a cancelled `recv` takes no command, and the sleep is created again.
         let next = tokio::select! {
             next = pending.recv() => next,
             () = sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => return true,
@@ -224,7 +225,7 @@ async fn propose<F: Future<Output = Result<Vec<CommandResult>, ProposeError>>>(
 
 fn reply(waiting: Vec<ReplyTo>, result: &Result<CommandResult, ProposeError>) {
     for reply_to in waiting {
-        // The caller may have been dropped.
+        // The send fails only if the caller was cancelled and needs no result.
         let _ = reply_to.send(result.clone());
     }
 }

@@ -70,7 +70,7 @@ impl RecentDecisions {
     fn at(&self, now: Timestamp) -> MutexGuard<'_, DecisionSamples> {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         let from_unix_ms = now.unix_ms() / SAMPLE_MS * SAMPLE_MS;
-        // Not `<`, because the clock may be set back.
+        // Compares with `!=` instead of `<`, because the clock may be set back.
         if state.sample.from_unix_ms != from_unix_ms {
             state.begin_sample(from_unix_ms);
         }

@@ -50,7 +50,7 @@ impl DriverState {
         Ok(StartResult::New(handle))
     }
 
-    /// Delivers and returns the recorded decision, after a proposal that does not depend on votes.
+    /// Starts delivering the recorded decision and returns it, after a proposal that does not depend on votes.
     pub(in crate::driver) fn deliver_without_votes(
         self: &Arc<Self>,
         transaction: TransactionId,

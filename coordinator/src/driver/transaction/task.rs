@@ -144,14 +144,14 @@ impl TransactionTask {
             deciding: None,
             recording: None,
         };
-        // Boxed, because the future of `run` would hold two copies, and spawning moves a future several times.
+        // Boxed, because the future of `run` would otherwise hold two copies of the task, and spawning moves a future several times.
         (Box::new(task), active)
     }
 
     /// Runs until every member has acknowledged, the remaining deliveries are left to the sweep, the decision is forgotten, or this node
     /// is no longer the leader.
     pub(super) async fn run(mut self: Box<Self>, effects: Vec<TransactionEffect>) {
-        // The leadership may have ended before the transaction became active, and then no request stops the task.
+        // The leadership may have ended before the transaction became active, and then `step_down` has sent this task no `Stop`.
         if self.shared.leader_term().ok() != Some(self.term) {
             return;
         }
@@ -217,7 +217,7 @@ impl TransactionTask {
         }
     }
 
-    /// Breaks if the task has to end.
+    /// Returns `Break` if the task has to end.
     fn handle(&mut self, event: TaskEvent) -> ControlFlow<()> {
         // Outcomes are taken first, so that a vote that has arrived is not reported as missing.
         self.take_outcomes();
@@ -246,9 +246,9 @@ impl TransactionTask {
                 self.end_voting();
                 self.advance(TransactionInput::DecisionRecorded(record), now);
             }
-            // The task's own proposal returns the same record.
+            // Safe to ignore, because the task's own proposal returns the same record.
             TaskRequest::Recorded(_) => {}
-            // The caller may have timed out.
+            // The send fails only if the caller has stopped waiting, for example after a timeout.
             TaskRequest::Inspect(inspector) => drop(inspector.send(self.progress())),
             TaskRequest::Stop => return ControlFlow::Break(()),
         }

@@ -53,7 +53,7 @@ impl AsyncRuntime for RaftRuntime {
                 let watched = node.watched("a task of openraft", future);
                 TokioRuntime::spawn(NODE.scope(node, watched))
             }
-            // Spawned by a gRPC call. If the task panics, that call fails.
+            // A task that a gRPC call spawns needs no watcher: if the task panics, that call fails.
             Err(_) => TokioRuntime::spawn(future),
         }
     }

@@ -41,9 +41,9 @@ pub(crate) struct SurvivorParts {
     pub(crate) log: Arc<dyn Disk>,
     pub(crate) journal: JournalOptions,
     pub(crate) snapshots: Arc<dyn Disk>,
-    /// Empty.
+    /// Must be empty. The log is applied to this table.
     pub(crate) new_table: Arc<dyn Table>,
-    /// Empty. Holds the backup.
+    /// Must be empty. The backup is written here.
     pub(crate) new_snapshots: Arc<dyn Disk>,
 }
 

@@ -105,7 +105,7 @@ impl LogStore {
         self.shared.index.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Appends one entry. `flushed` is completed once it and all earlier ones are durable.
+    /// Appends one entry. `flushed` is completed once this entry and all earlier ones are durable.
     async fn append_entry(
         &self,
         entry: Entry,
@@ -240,7 +240,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
                 };
                 match self.shared.journal.read(sequence) {
                     Ok(payload) => entries.push(decode_entry(payload, log_id)?),
-                    // Truncated or purged since `find`. The index changes before the journal, so the next attempt sees it.
+                    // The entry was truncated or purged since `find`. The index is updated before the journal, so a retry sees the change.
                     Err(ReadError::Truncated { .. } | ReadError::Released { .. })
                         if self.lock().sequence_of(log_id) != Some(sequence) =>
                     {
@@ -314,7 +314,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             .append_lazily(Record::Committed(&committed).encode())
         {
             Ok(_) => log.committed = Some(committed),
-            // Optional: it only saves time at a restart.
+            // Skips the record if the queue is full: a stored commit index only speeds up a restart.
             Err(AppendError::Full { .. }) => {}
             Err(error) => return Err(io::Error::other(error)),
         }
@@ -342,7 +342,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             self.append_entry(entry, &mut flushed).await?;
         }
         if let Some(callback) = callback {
-            // No entries. The callback still has to wait for the earlier ones.
+            // No entries. The callback still has to wait until earlier entries are durable.
             let mut callback = Some(callback);
             self.append_when_free(|log| match callback.take() {
                 Some(taken) => self.append_with(log.identity_record(), taken, &mut callback),

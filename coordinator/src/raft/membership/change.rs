@@ -47,9 +47,9 @@ impl Replica {
         }
     }
 
-    /// Adds an empty node as a learner, and makes it a voter once it has caught up. After an error it may remain a learner; another
-    /// call resumes. An existing member's address is updated; for a voter at this address the call is a no-op. The caller has to check that
-    /// the node answers, and pass the highest level that it supports as `highest`.
+    /// Adds an empty node as a learner, and makes it a voter once it has caught up. After an error the node may remain a learner; a retry
+    /// continues from there. An existing member's address is updated; for a voter at this address the call is a no-op. The caller has to
+    /// check that the node answers, and pass the highest level that it supports as `highest`.
     ///
     /// # Errors
     ///
@@ -135,7 +135,7 @@ impl Replica {
     {
         let replica = self.clone();
         let deadline = Instant::now() + CHANGE_TIMEOUT;
-        // An earlier change that has lost its quorum keeps the lock.
+        // The wait needs a timeout, because an earlier change that has lost its quorum keeps the lock.
         let locking = self.shared.membership_lock.clone().lock_owned();
         let Ok(lock) = timeout_at(deadline, locking).await else {
             return Err(MembershipError::Busy.into());
@@ -278,7 +278,7 @@ impl Replica {
         self.require_leader()?;
         match self.shared.raft.change_membership(changes, retain).await {
             Ok(changed) => {
-                // The metrics lag behind the reply. The next change and `status` read the members from them.
+                // Waits until the metrics show the change, because the next change and `status` read the members from the metrics.
                 let shown = |metrics: &Metrics| {
                     !leads(metrics) || *metrics.membership_config.log_id() >= Some(changed.log_id)
                 };
@@ -286,7 +286,7 @@ impl Replica {
                 drop(wait.metrics(shown, "change shown").await);
                 Ok(())
             }
-            // Even `ForwardToLeader` proves nothing: a change of voters takes two entries, and the first may be committed.
+            // Even `ForwardToLeader` is an indefinite error: a change of voters takes two entries, and the first may be committed.
             Err(RaftError::APIError(error)) => Err(MembershipError::Unknown {
                 reason: error.to_string(),
             }),

@@ -11,14 +11,13 @@ use crate::raft::types::{Leader, NodeId};
 
 #[derive(Clone, Debug, Error)]
 pub(crate) enum MembershipError {
-    /// This node belongs to a cluster already.
     #[error("this node is already part of a cluster")]
     Formed,
     /// This node has to be one of the members of the cluster that it forms.
     #[error("node {node} is not among the members of the cluster to be formed")]
     NotAMember { node: NodeId },
-    /// Another node leads. Nothing was changed.
-    #[error("this node does not lead{}", leader.as_ref().map_or(String::new(), |leader| format!("; {} does", leader.node)))]
+    /// This node is not the leader. Nothing was changed.
+    #[error("this node is not the leader{}", leader.as_ref().map_or(String::new(), |leader| format!("; {} is", leader.node)))]
     NotLeader { leader: Option<Leader> },
     /// The id belonged to a removed node. A node that lost its data may have forgotten its votes, so it has to return under a
     /// new id.
@@ -40,13 +39,12 @@ pub(crate) enum MembershipError {
          instead"
     )]
     NoMajority(NoMajority),
-    /// A learner cannot lead.
-    #[error("node {node} does not vote, so it cannot lead; `unanimo add-node` makes it a voter")]
+    #[error("node {node} is a learner, so it cannot lead; `unanimo add-node` makes it a voter")]
     NotAVoter { node: NodeId },
     /// The node did not answer. Nothing was changed.
     #[error("node {node} is unreachable from the leader; check its process and network, then try again")]
     Unreachable { node: NodeId },
-    /// The node cannot lead yet. This node keeps leading.
+    /// The successor cannot lead yet. This node remains the leader.
     #[error("node {node} lacks {entries} entries of the log; try again when it has caught up")]
     Lagging { node: NodeId, entries: u64 },
     /// The successor's current Raft vote differs from this leader's, because it has seen another election. Nothing was changed.
@@ -57,7 +55,7 @@ pub(crate) enum MembershipError {
     Unconfirmed,
     /// An earlier change ran for the whole timeout. Nothing was changed.
     #[error(
-        "an earlier change of the cluster has not finished; nothing was changed, see `unanimo status` and try again"
+        "another membership change or upgrade is in progress; nothing was changed, see `unanimo status` and try again"
     )]
     Busy,
     /// The successor did not become leader within the timeout. This node or another one leads.
@@ -65,8 +63,8 @@ pub(crate) enum MembershipError {
     TransferTimedOut { node: NodeId, timeout: Duration },
     /// The node's version does not support the cluster's level. Nothing was changed.
     #[error(
-        "node {node} at {address} speaks level {highest}, but the cluster is at level {level}: upgrade it to the other nodes' version, and \
-         add it again; nothing was changed"
+        "node {node} at {address} supports up to level {highest}, but the cluster is at level {level}: upgrade it to the other nodes' \
+         version, and add it again; nothing was changed"
     )]
     TooOld {
         node: NodeId,
@@ -75,10 +73,9 @@ pub(crate) enum MembershipError {
         highest: Level,
         level: Level,
     },
-    /// The new node is still a learner. Adding it again resumes.
+    /// The new node is still a learner. A retry continues from there.
     #[error("node {node} has not caught up yet; add it again to continue")]
     CatchingUp { node: NodeId },
-    /// The timeout has passed. The change continues.
     #[error(
         "the change has not finished within {timeout:?} and continues; `unanimo status` shows its result"
     )]

@@ -57,7 +57,7 @@ impl fmt::Display for NoMajority {
         let names: Vec<String> = silent.iter().map(ToString::to_string).collect();
         write!(
             f,
-            "of the {voters} voters after the change, {} answer and {} are needed; no answer from {}",
+            "the leader reaches {} of the {voters} voters in the new membership, but needs {}; no answer from {}",
             voters - silent.len(),
             voters / 2 + 1,
             names.join(", ")
@@ -92,7 +92,7 @@ mod tests {
             (&[1, 2, 3, 4], &[1, 2, 4], None),
             (&[1, 2, 3, 4], &[1, 2], Some(&[3, 4])),
             (&[1, 2, 3, 4, 5], &[1, 2, 5], None),
-            // Answers of other nodes do not count.
+            // Replies from non-voters do not count.
             (&[4, 5, 6], &[1, 2, 3, 4], Some(&[5, 6])),
             (&[], &[1], Some(&[])),
         ];
@@ -112,7 +112,7 @@ mod tests {
         let refused = check(&set(&[1, 3]), &set(&[1])).unwrap_err().to_string();
         assert_eq!(
             refused,
-            "of the 2 voters after the change, 1 answer and 2 are needed; no answer from n3"
+            "the leader reaches 1 of the 2 voters in the new membership, but needs 2; no answer from n3"
         );
     }
 

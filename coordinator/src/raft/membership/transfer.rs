@@ -47,7 +47,7 @@ impl Replica {
             return Err(MembershipError::Lagging { node: to, entries });
         }
         let deadline = Instant::now() + self.election_timeout();
-        // Proposals after the request would leave the successor with too short a log to be elected.
+        // Blocks proposals: entries appended after the transfer request would leave the successor with too short a log to be elected.
         let Ok(blocked_proposals) = timeout_at(deadline, self.shared.proposal_lock.write()).await else {
             return Err(MembershipError::Unconfirmed);
         };
@@ -70,7 +70,7 @@ impl Replica {
                     }
                 });
             }
-            // The request may have arrived.
+            // Still waits for the successor's election, because the request may have arrived.
             Ok(Err(error)) => tracing::info!(%to, %error, "no reply to the leadership transfer"),
             Err(_) => {}
         }

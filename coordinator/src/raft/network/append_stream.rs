@@ -120,7 +120,7 @@ impl ReplyStream<'_> {
     /// The next reply; none after the follower has closed the stream.
     async fn receive(&mut self) -> Result<Option<AppendResult>, RpcError> {
         let timeout = self.peer.network.reply_timeout;
-        // An idle leader sends nothing. So the timeout counts only for requests that were sent before the wait began.
+        // An idle leader sends nothing. So the timeout applies only to requests that were sent before the wait began.
         let mut expected = self.requests.sent.load(Ordering::Relaxed);
         loop {
             // Cancel safe: a partly received message stays in the stream.

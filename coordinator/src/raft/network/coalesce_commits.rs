@@ -1,7 +1,7 @@
 //! Coalesces AppendEntries requests that only advance the commit index.
 //!
-//! openraft sends such a request after every commit, and it costs both sides as much as a request with entries. Under load the next entries
-//! follow soon. So a request without entries is delayed by up to 20 ms, and its commit index is piggybacked on those entries.
+//! openraft sends such a request after every commit, and each costs leader and follower as much as a request with entries. Under load the
+//! next entries follow soon. So a request without entries is delayed by up to 20 ms, and its commit index is piggybacked on those entries.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -51,7 +51,7 @@ impl<S: Stream<Item = Request> + Unpin> Stream for CoalesceCommits<S> {
                     self.held = None;
                     return Poll::Ready(Some(request));
                 }
-                // openraft waits for the reply to its last request.
+                // Flushes the held request, because openraft waits for the reply to its last request.
                 None => return Poll::Ready(self.held.take()),
             }
         }

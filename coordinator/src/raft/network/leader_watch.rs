@@ -35,7 +35,7 @@ use crate::raft::adapter::type_config::Vote;
 use crate::raft::handle::Raft;
 
 const PROBE_TIMEOUT: Duration = Duration::from_millis(200);
-/// A dying process may close its listener after its connections, so a single probe may still be accepted.
+/// Maximum number of probes. A dying process may close its listener after its connections, so a single probe may still be accepted.
 const PROBES: u32 = 5;
 const PROBE_INTERVAL: Duration = Duration::from_millis(20);
 /// Timeout for reading another voter's last log position. Short, because its host may be down, too.
@@ -264,7 +264,7 @@ impl LeaderWatch {
             };
             match self.status(channel, PROBE_TIMEOUT).await {
                 Ok(Err(error)) if is_connection_refused(&error) => return true,
-                // A dying process resets connections before it refuses them.
+                // Probes again, because a dying process resets connections before it starts to refuse them.
                 Ok(Err(_)) => sleep(PROBE_INTERVAL).await,
                 Ok(Ok(reply)) => return reply.get_ref().node != leader,
                 Err(_) => return false,

@@ -18,7 +18,7 @@ use unanimo_proto::transport::Connector;
 
 use super::addresses::Addresses;
 use super::connection_pool::ConnectionPool;
-use super::reachability::{CallKind, Reachability};
+use super::reachability::{RaftCalls, Reachability};
 use crate::raft::adapter::type_config::{TypeConfig, Vote};
 use crate::raft::log::purged_marker;
 use crate::raft::log::store::LogStore;
@@ -57,8 +57,8 @@ impl Network {
             connector,
             addresses: Arc::new(Addresses::new(options.peers.clone())),
             connections: Arc::default(),
-            followers: Arc::new(Reachability::new(CallKind::Replication, reply_timeout)),
-            voters: Arc::new(Reachability::new(CallKind::Votes, 5 * reply_timeout)),
+            followers: Arc::new(Reachability::new(RaftCalls::Replication, reply_timeout)),
+            voters: Arc::new(Reachability::new(RaftCalls::Votes, 5 * reply_timeout)),
             background,
             reply_timeout,
             log,

@@ -96,7 +96,7 @@ impl RaftPeer {
     }
 
     /// Wraps a message in a request. Its metadata carry the cluster's identity, and the target's listing if the membership lists the target
-    /// at another address than the one being called.
+    /// at an address other than the one being called.
     pub(in crate::raft) fn request<T>(&self, message: T) -> tonic::Request<T> {
         let mut request = tonic::Request::new(message);
         self.network.add_identity(request.metadata_mut());

@@ -17,13 +17,13 @@ const OUTAGE_GAP: Duration = Duration::from_secs(30);
 
 /// The calls whose failures are tracked.
 #[derive(Clone, Copy)]
-pub(super) enum CallKind {
+pub(super) enum RaftCalls {
     Replication,
     Votes,
 }
 
 pub(super) struct Reachability {
-    calls: CallKind,
+    calls: RaftCalls,
     /// How long attempts have to fail before a warning, so that transient failures are not logged.
     threshold: Duration,
     outages: Mutex<BTreeMap<NodeId, Outage>>,
@@ -42,7 +42,7 @@ pub(super) enum Event {
 }
 
 impl Reachability {
-    pub(super) fn new(calls: CallKind, threshold: Duration) -> Self {
+    pub(super) fn new(calls: RaftCalls, threshold: Duration) -> Self {
         Self {
             calls,
             threshold,
@@ -54,8 +54,8 @@ impl Reachability {
         let outage = self.lock().remove(&node).filter(|outage| outage.logged)?;
         let after = outage.failing_since.elapsed();
         match self.calls {
-            CallKind::Replication => tracing::info!(%node, address, ?after, "follower reachable again"),
-            CallKind::Votes => tracing::info!(%node, address, ?after, "voter reachable again"),
+            RaftCalls::Replication => tracing::info!(%node, address, ?after, "follower reachable again"),
+            RaftCalls::Votes => tracing::info!(%node, address, ?after, "voter reachable again"),
         }
         Some(Event::Reachable { after })
     }
@@ -64,7 +64,7 @@ impl Reachability {
     pub(in crate::raft) fn failed(&self, node: NodeId, address: &str, error: &dyn Display) -> Option<Event> {
         let mut outages = self.lock();
         let now = Instant::now();
-        if matches!(self.calls, CallKind::Votes) {
+        if matches!(self.calls, RaftCalls::Votes) {
             outages.retain(|_, outage| now - outage.last_failure <= OUTAGE_GAP);
         }
         let outage = outages.entry(node).or_insert(Outage {
@@ -78,10 +78,10 @@ impl Reachability {
         }
         outage.logged = true;
         match self.calls {
-            CallKind::Replication => {
+            RaftCalls::Replication => {
                 tracing::warn!(%node, address, %error, "follower unreachable; replication resumes once it replies");
             }
-            CallKind::Votes => tracing::warn!(
+            RaftCalls::Votes => tracing::warn!(
                 %node,
                 address,
                 %error,
@@ -104,7 +104,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn an_outage_and_its_recovery_are_each_logged_once() {
-        let reachability = Reachability::new(CallKind::Replication, Duration::from_millis(600));
+        let reachability = Reachability::new(RaftCalls::Replication, Duration::from_millis(600));
         let failed = |node| reachability.failed(NodeId(node), "peer:1", &"connection refused");
         let answered = |node| reachability.answered(NodeId(node), "peer:1");
         // A transient failure.
@@ -125,7 +125,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn each_sustained_election_failure_is_logged() {
-        let reachability = Reachability::new(CallKind::Votes, Duration::from_millis(600));
+        let reachability = Reachability::new(RaftCalls::Votes, Duration::from_millis(600));
         for (requests, expected) in [(1, 0), (1, 0), (200, 1), (200, 1)] {
             let mut warnings = 0;
             for _ in 0..requests {

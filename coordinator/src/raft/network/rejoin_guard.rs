@@ -53,7 +53,7 @@ impl RejoinGuard {
         self.admitted.load(Ordering::Acquire)
     }
 
-    /// Has to run before every reply that commits this node to something: votes, and acknowledgements of entries and snapshots.
+    /// Has to run before every reply that other nodes count towards a quorum: votes, and acknowledgements of entries and snapshots.
     pub(super) async fn ensure_marked(self: &Arc<Self>) -> Result<(), Status> {
         if self.marked.load(Ordering::Acquire) {
             return Ok(());

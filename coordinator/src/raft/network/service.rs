@@ -3,7 +3,7 @@
 //! Refuses messages for another cluster or node, everything before this node is [admitted](super::rejoin_guard), and everything if this
 //! node is a [stale copy](super::stale_copy) of a member.
 //!
-//! Two clusters may have one name and the same node ids, if they were restored from one backup. Their identities tell them apart.
+//! Two clusters may have the same name and node ids if they were restored from one backup. Their identities tell them apart.
 
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -102,7 +102,7 @@ impl RaftService {
         let Some(sent) = Listing::from_metadata(metadata)? else {
             return Ok(());
         };
-        // Read from the state, because the metrics briefly lack the membership after the start.
+        // Reads the membership from openraft's state, because the metrics briefly lack it after startup.
         let node = self.node.0;
         let own = move |state: &RaftState| Listing::of(node, state.membership_state.effective());
         let own = self.raft.with_raft_state(own).await.map_err(stopped_status)?;

@@ -1,7 +1,7 @@
 //! Fences off a stale copy: a node started from the data folder that a member left behind when it moved.
 //!
 //! The log in that folder ends before the entry with the member's new address. So the copy acts as the member at the old address, which the
-//! configurations of other nodes may still have. Therefore, a caller that uses another address than the one in the membership sends the
+//! configurations of other nodes may still have. Therefore, a caller that uses an address other than the one in the membership sends the
 //! member's [`Listing`] in the metadata of its call. The receiver is a copy if its log ends before the listing's entry and it still runs at
 //! the address that its own log lists. The copy refuses the call, so it neither votes nor acknowledges anything.
 //!
@@ -75,7 +75,7 @@ impl Listing {
         let node = self.node;
         let message = format!(
             "node n{node} has moved to {}; the process at {address} runs on a copy of its data folder. Stop it, and \
-             never start it again. If this is the node's only folder, moved back, run: unanimo add-node --id {node} --address {address}",
+             never start it again. If you moved the node's only folder back here, run: unanimo add-node --id {node} --address {address}",
             sent.address
         );
         Err(refusal(ErrorReason::Outdated, message))

@@ -228,6 +228,8 @@ impl ChunkReader {
         if preamble[..8] != MAGIC {
             return Err(damaged("not a snapshot"));
         }
+        // An unknown format version counts as damage: no checksum covers the field, so the cause may be a flipped bit. Later releases are
+        // recognised by the level in the header.
         if preamble[8..12] != VERSION.to_le_bytes() || preamble[12..] != [0; 4] {
             return Err(damaged(
                 "the file has the format of another version of unanimo: use the version that wrote it",

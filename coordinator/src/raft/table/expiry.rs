@@ -15,7 +15,7 @@ use super::layout::{
 pub(crate) struct ClosedPage<Cursor, Item> {
     /// The next page starts after this entry.
     pub(crate) last: Cursor,
-    /// Entries that have to be kept.
+    /// Number of entries that have to be kept.
     pub(crate) kept: usize,
     /// Entries that may be removed.
     pub(crate) expired: Vec<Item>,

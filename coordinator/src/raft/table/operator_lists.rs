@@ -12,7 +12,7 @@ use unanimo_table::Table;
 
 use super::layout::{self, ReadTableError};
 
-/// Clones are cheap, and change independently.
+/// Clones are cheap (copy-on-write).
 #[derive(Clone)]
 pub(in crate::raft) struct OperatorLists {
     pub(super) revoked: Arc<BTreeMap<SerialNumber, Revocation>>,
@@ -29,12 +29,10 @@ impl OperatorLists {
         })
     }
 
-    /// The revoked certificates.
     pub(in crate::raft) fn revoked(&self) -> BTreeMap<SerialNumber, Revocation> {
         (*self.revoked).clone()
     }
 
-    /// Whether the certificate with this serial number is revoked.
     pub(in crate::raft) fn is_revoked(&self, serial: &str) -> bool {
         self.revoked.contains_key(serial)
     }

@@ -46,14 +46,17 @@ async fn commit_positions_wait_briefly_for_entries() {
     assert_eq!(next, Some((1, Some(7))), "the entries lack the commit index");
 
     sender.send(committed(8)).unwrap();
-    assert!(coalesced.next().now_or_never().is_none(), "sent without a delay");
+    assert!(
+        coalesced.next().now_or_never().is_none(),
+        "a request without entries was sent without lingering"
+    );
     advance(Duration::from_millis(15)).await;
     sender.send(committed(9)).unwrap();
     let begun = Instant::now();
     assert_eq!(
         coalesced.next().await,
         Some((0, Some(9))),
-        "not the latest commit index"
+        "the held request lacks the latest commit index"
     );
     let waited = begun.elapsed();
     assert!(waited <= Duration::from_millis(6), "{waited:?}");
@@ -61,6 +64,10 @@ async fn commit_positions_wait_briefly_for_entries() {
     sender.send(committed(10)).unwrap();
     drop(sender);
     let next = coalesced.next().now_or_never().flatten();
-    assert_eq!(next, Some((0, Some(10))), "lost at the end of the stream");
+    assert_eq!(
+        next,
+        Some((0, Some(10))),
+        "the held request was lost at the end of the stream"
+    );
     assert_eq!(coalesced.next().now_or_never(), Some(None));
 }

@@ -18,7 +18,7 @@ use super::cluster::node::DEADLINE;
 use super::stub_node::{Caller, Firewall, StubNode, listen};
 use crate::raft::adapter::type_config::{TypeConfig, Vote};
 
-/// openraft creates a client for every vote request. Without the pool each would connect anew and time out.
+/// openraft creates a client for every vote request. Without the pool, each request would restart a slow handshake and time out.
 #[tokio::test]
 async fn a_connection_is_reused_after_a_vote_request_times_out() {
     let (listener, address) = listen().await;
@@ -59,7 +59,7 @@ async fn retry_vote(caller: &mut Caller, attempt_timeout: Duration) {
     timeout(DEADLINE, answered).await.unwrap();
 }
 
-/// As with a stale host name, only the first connection leads to the wrong node.
+/// Simulates a stale DNS record: only the first connection leads to the wrong node.
 #[tokio::test]
 async fn a_connection_to_the_wrong_node_is_replaced_after_a_second() {
     let (listener, address) = listen().await;

@@ -58,7 +58,7 @@ fn script() -> Vec<Step> {
         TruncateAfter(Some((3, 35))),
         Vote(4),
         Append(4, 36..50),
-        // After an installed snapshot the purge is beyond the last entry.
+        // Purges beyond the last entry, as after the installation of a snapshot.
         Purge(5, 60),
         Append(5, 61..64),
         TruncateAfter(Some((5, 60))),
@@ -336,7 +336,7 @@ async fn a_vote_a_truncation_and_a_purge_wait_while_the_journal_is_full() {
         drop(appending);
         let appended = contents(&mut log).await.entries.len() as u64;
         for _ in 0..100 {
-            // Skipped once the queue is full.
+            // Fills the remaining room without blocking: `save_committed` drops its record once the queue is full.
             log.save_committed(Some(log_id(1, 0))).await.unwrap();
         }
         let mut waiting: std::pin::Pin<Box<dyn Future<Output = std::io::Result<()>> + Send>> = match what {

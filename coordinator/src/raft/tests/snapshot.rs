@@ -1,4 +1,4 @@
-//! Snapshots: taken while entries are applied, damaged, and installed with a crash in between.
+//! Snapshots: taken while entries are applied, damaged, and interrupted by a crash during installation.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -200,7 +200,7 @@ async fn an_installed_snapshot_replaces_the_whole_table() {
     let meta = snapshot.meta.clone();
     other.install_snapshot(&meta, snapshot.snapshot).await.unwrap();
     assert_eq!(contents(&follower), contents(&leader));
-    // The participant was registered before, and is not in the snapshot.
+    // The follower had this registration before the installation; the snapshot lacks it.
     assert_eq!(other.registration(&participant(1)).unwrap(), None);
     assert_eq!(
         other.applied_state().await.unwrap(),
@@ -273,7 +273,10 @@ async fn a_crash_during_an_installation_never_leaves_a_partial_table() {
             .unwrap();
         assert_eq!(contents(&table), contents(&leader), "seed {seed}");
     }
-    assert!(seen[2] > 5, "the crashes hit {seen:?}");
+    assert!(
+        seen[2] > 5,
+        "too few crashes interrupted the installation; before, after, during: {seen:?}"
+    );
 }
 
 /// R10: the state of a failed disk is unknown.

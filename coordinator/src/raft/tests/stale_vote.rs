@@ -66,7 +66,7 @@ async fn a_deposed_leader_sends_nothing_under_its_old_vote() {
     assert!(sent.await.is_err());
     assert_eq!(*other.received.lock().unwrap(), sent_before);
 
-    // A pre-vote names a future term.
+    // A pre-vote is exempt from the check, because it names a future term.
     peer.pre_vote(VoteRequest::new(Vote::new(3, 1), None), option)
         .await
         .unwrap();
@@ -89,7 +89,11 @@ async fn purged_entries_are_never_skipped_in_replication() {
 
     for (start, end) in [(4, 15), (9, 10)] {
         let entries = caller.log.limited_get_log_entries(start, end).await.unwrap();
-        assert_eq!(indexes(&entries), [start], "not a marker for purged entries");
+        assert_eq!(
+            indexes(&entries),
+            [start],
+            "the log returned no marker for the purged range {start}..{end}"
+        );
         let request = AppendEntriesRequest::<TypeConfig> {
             vote: Vote::new_committed(1, 1),
             prev_log_id: Some(log_id(1, start - 1)),

@@ -21,7 +21,7 @@ use crate::raft::log::store::LogStore;
 #[test]
 fn every_kind_of_entry_round_trips() {
     let voters = vec![BTreeSet::from([1, 2, 3]), BTreeSet::from([2, 3, 4])];
-    // Between the steps of a change, with a learner.
+    // Joint consensus, with a learner.
     let nodes: BTreeMap<u64, BasicNode> = (1..=5)
         .map(|id| (id, BasicNode::new(format!("host{id}:1"))))
         .collect();
@@ -138,7 +138,7 @@ async fn entries_are_limited_to_the_size_of_a_message() {
             bytes < MAX_MESSAGE_BYTES - 64 * 1024,
             "{bytes} bytes in one message"
         );
-        assert!(entries.len() > 1 || next == 99, "messages could hold more");
+        assert!(entries.len() > 1 || next == 99, "entries were not batched");
         next += entries.len() as u64;
     }
     log.journal().close();

@@ -119,7 +119,7 @@ impl Admin for AuditedAdmin {
         let arguments = format!("node={node} address={address}");
         let mut running = self.begin(Call::AddNode, &request, &arguments);
         let added = self.admin.add_node(request).await;
-        // A node's call that changed nothing is not audited, because the node retries it until its own log has its address.
+        // A node's call that changed nothing is not audited, because the node retries until its local membership lists its new address.
         if running.is_by_node && matches!(added, Ok(false)) {
             running.command = None;
         }
@@ -144,6 +144,7 @@ impl Admin for AuditedAdmin {
 
     type BackupStream = BackupStream;
 
+    /// Audited when the stream opens, because the caller receives data even if the stream ends early.
     async fn backup(&self, request: Request<v1::BackupRequest>) -> GrpcResult<BackupStream> {
         let running = self.begin(Call::Backup, &request, "");
         let cluster = request.into_inner().cluster;

@@ -81,7 +81,6 @@ fn malformed(error: impl Display) -> Status {
     refusal(ErrorReason::Malformed, error.to_string())
 }
 
-/// The status for a failed change of a cluster setting.
 fn setting_error_status(error: SettingError) -> Status {
     match error {
         SettingError::Driver(error) => error.into(),

@@ -13,10 +13,9 @@ use super::{AdminService, bad_state, malformed};
 use crate::driver::{BackupRefusal, ResolveError};
 use crate::service::GrpcResult;
 
-/// Retry hint while other backups are taken.
+/// Retry hint once the limit of concurrent backups is reached.
 const BACKUP_RETRY: Duration = Duration::from_secs(10);
 
-/// The pieces of a backup.
 pub(super) type BackupStream = BoxStream<'static, Result<v1::BackupPiece, Status>>;
 
 impl From<BackupRefusal> for Status {

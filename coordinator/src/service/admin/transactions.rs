@@ -142,7 +142,7 @@ pub(super) fn check_reason(reason: &str) -> Result<(), Status> {
     }
 }
 
-/// None for an empty text.
+/// None for an empty string.
 fn parse(transaction: &str) -> Result<Option<TransactionId>, Status> {
     if transaction.is_empty() {
         return Ok(None);

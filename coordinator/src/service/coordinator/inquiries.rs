@@ -75,7 +75,7 @@ impl CoordinatorService {
     }
 
     /// The leader's answers, in the order of the inquiries. Empty if no leader answers: the branches stay undecided, and the
-    /// participant asks again.
+    /// participant retries.
     async fn ask_leader(
         &self,
         inquirer: &ParticipantId,
@@ -124,7 +124,7 @@ impl CoordinatorService {
         let answers: Vec<(TransactionId, InquiryAnswer)> =
             answers.collect::<Result<_, _>>().unwrap_or_default();
         if answers.iter().map(|(transaction, _)| transaction).ne(&asked) {
-            // A reply that does not match the inquiries answers none of them.
+            // Discards the whole reply, because answers are matched to inquiries by position.
             return Ok(Vec::new());
         }
         Ok(answers.into_iter().map(|(_, answer)| answer).collect())

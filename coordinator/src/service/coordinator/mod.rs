@@ -83,7 +83,7 @@ impl CoordinatorService {
         caller: &Extensions,
     ) -> Result<(TransactionId, Decision), Status> {
         // Parsed with the highest limits that any configuration allows, because this node's limits apply only to new requests, not to
-        // retries. The driver checks them.
+        // retries. The driver enforces this node's limits.
         let request =
             unanimo_core::Request::new(operation_branches(branches)?, unanimo_core::Limits::default())
                 .map_err(|error| refusal(ErrorReason::Malformed, error.to_string()))?

@@ -166,7 +166,7 @@ pub(crate) struct ShiftedClock {
 }
 
 impl ShiftedClock {
-    /// Sets the difference to the real time.
+    /// Sets the offset from the system clock.
     pub(crate) fn shift(&self, milliseconds: i64) {
         self.shift_ms.store(milliseconds, Ordering::SeqCst);
     }
@@ -385,7 +385,7 @@ impl TestCluster {
         async { tokio::time::timeout(TIMEOUT, node.task).await.unwrap().unwrap() }
     }
 
-    /// The status of a node, as soon as it answers.
+    /// The status of a node, polled until the node answers.
     pub(crate) async fn status(&self, index: usize) -> v1::GetStatusReply {
         eventually("a status", async || self.poll_status(index).await).await
     }
@@ -483,7 +483,7 @@ impl TestCluster {
 /// Listens on the address of a server that has stopped. Retries while the address is in use, because a child process that another test
 /// starts holds this process's sockets until its `exec`.
 ///
-/// Does not use [`eventually`], because its future is not `Send` and nodes start in spawned tasks.
+/// Nodes start in spawned tasks, so this function cannot use [`eventually`], whose future is not `Send`.
 pub(crate) async fn listen(address: &str) -> TcpListener {
     let deadline = tokio::time::Instant::now() + TIMEOUT;
     loop {

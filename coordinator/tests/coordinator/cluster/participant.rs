@@ -75,7 +75,7 @@ pub(crate) struct Behaviour {
     pub(crate) refuses: Option<ErrorReason>,
     /// Leaves the vote out of its replies.
     pub(crate) omits_vote: bool,
-    /// False rejects streams, which leaves unary calls.
+    /// False rejects streams, so that the coordinator falls back to unary calls.
     pub(crate) has_streams: bool,
     /// The reply to `GetBranch`. `None` simulates a participant that does not implement the call.
     pub(crate) branch: Option<v1::BranchStatus>,

@@ -202,7 +202,7 @@ async fn a_change_behind_a_stuck_one_times_out_without_effect() {
     tokio::time::resume();
     let error = removed.unwrap().unwrap_err();
     assert!(
-        !error.is_unfinished() && error.to_string().contains("an earlier change"),
+        !error.is_unfinished() && error.to_string().contains("another membership change"),
         "{error}"
     );
     drop(stuck);

@@ -167,7 +167,7 @@ async fn a_new_node_answers_no_messages_before_it_is_admitted() {
     assert!(marker_written.load(Ordering::Acquire));
     cluster.assert_same().await;
     cluster.stop(2).await;
-    // After a restart, a node of a cluster needs no admission.
+    // After a restart, a member of the cluster needs no admission.
     cluster.start(2).await;
     cluster.assert_same().await;
     cluster.stop_all().await;

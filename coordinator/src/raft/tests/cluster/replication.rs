@@ -124,7 +124,7 @@ async fn leadership_is_transferred() {
     let transferred = timeout(DEADLINE, async {
         let mut leader = leader;
         while leader != next {
-            // The leader refuses while the successor is stalled.
+            // Retried, because the leader refuses the transfer while the successor is stalled.
             let _ = cluster.nodes[&leader].replica.transfer_leader(NodeId(next)).await;
             leader = cluster.leader().await;
         }
@@ -251,7 +251,7 @@ async fn a_leader_restored_from_a_snapshot_has_the_keys_of_undecided_transaction
     cluster.assert_same().await;
     let mut leader = cluster.leader().await;
     while leader != away {
-        // The leader refuses until the successor has acknowledged a heartbeat.
+        // Retried, because the leader refuses the transfer until the successor has acknowledged a heartbeat.
         let _ = cluster.nodes[&leader].replica.transfer_leader(NodeId(away)).await;
         leader = cluster.leader().await;
     }
@@ -374,7 +374,7 @@ async fn calls_to_a_dead_node_back_off() {
     }
     let seconds = begun.elapsed().as_secs_f64();
     let calls = calls.load(Ordering::Relaxed) as f64;
-    // Ten heartbeats a second, and replication with backoff. A hot loop would make tens of thousands.
+    // The bound allows ten heartbeats a second, plus replication with backoff. A hot loop would make tens of thousands of calls.
     assert!(calls < 60.0 + 60.0 * seconds, "{calls} calls in {seconds} s");
     stub_server.abort();
     cluster.stop_all().await;

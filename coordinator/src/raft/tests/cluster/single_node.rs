@@ -303,7 +303,7 @@ async fn only_the_last_page_of_unended_transactions_is_empty() {
     let table = MemoryTable::new();
     let replica = start_single_node(&SimulatedDisk::new(), &table, &SimulatedDisk::new()).await;
     replica.propose(vec![decide(2, 1, 1)]).await.unwrap();
-    // A scan sees such a key if the transaction ends before its record is read.
+    // Plants a stale index key, which a scan sees if the transaction ends before the scan reads its record.
     let mut ended = Batch::new();
     ended.put(unended_key(transaction(1)), []);
     table.apply(ended).unwrap();

@@ -18,7 +18,7 @@ use crate::raft::NodeId;
 use crate::raft::adapter::type_config::Vote;
 use crate::raft::tests::fixture::{decide, log_id, transaction};
 
-/// A cluster after the move of a member. All configurations have the old addresses.
+/// A cluster in which one member has moved. The configured peer lists still have its old address.
 struct MovedMember {
     cluster: Cluster,
     leader: u64,
@@ -77,7 +77,7 @@ impl MovedMember {
         self.cluster.stop(self.moved).await;
         let next = 6 - self.moved - self.leader;
         while self.cluster.leader().await != next {
-            // The leader refuses while a stalled disk delays heartbeats.
+            // Retried, because the leader refuses the transfer while a stalled disk delays heartbeats.
             let leader = &self.cluster.nodes[&self.cluster.leader().await];
             let _ = leader.replica.transfer_leader(NodeId(next)).await;
         }
@@ -99,7 +99,7 @@ async fn a_stale_copy_confirms_no_entries_and_grants_no_votes() {
     let proposed = timeout(Duration::from_secs(5), leader.propose(vec![decide(1, 1, 1)])).await;
     assert!(
         !matches!(proposed, Ok(Ok(_))),
-        "decided with a copy: {proposed:?}"
+        "a stale copy counted towards the quorum: {proposed:?}"
     );
     assert!(leader.replica.record(transaction(1)).unwrap().is_none());
     assert_eq!(copy.replica.status().last_log, last_log_at_start);

@@ -54,7 +54,7 @@ async fn a_leader_keeps_leading_if_the_successor_does_not_take_over() {
             TransferReply::VoteChanged => error.to_string().contains("another election"),
         };
         let refused = timeout(DEADLINE, async {
-            // Retried, because the replies of the successor may be late after a stall.
+            // Retried, because a stall may delay the successor's reply, which yields a different error.
             loop {
                 let error = node.replica.transfer_leader(NodeId(2)).await.unwrap_err();
                 if is_expected(&error) {
