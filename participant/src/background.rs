@@ -19,12 +19,12 @@ use crate::storage::Store;
 /// Interval of the scan for timed-out callers. A timeout may fire this much too late.
 const EXPIRY_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Throttle: the pause after each check of the journal, in multiples of the check's duration. The check may be slow, because no caller
+/// Throttle: the delay after each check of the journal, in multiples of the check's duration. The check may be slow, because no caller
 /// waits for its result.
 const CHECK_THROTTLE_FACTOR: u32 = 20;
 
-/// Minimum pause after a check of the journal.
-const MIN_CHECK_PAUSE: Duration = Duration::from_millis(10);
+/// Minimum delay after a check of the journal.
+const MIN_CHECK_DELAY: Duration = Duration::from_millis(10);
 
 /// Spawns the tasks that serve the branches until the participant stops.
 pub(crate) fn spawn_tasks(
@@ -136,7 +136,7 @@ async fn forget_ended(calls: Arc<ResourceCalls>, ended: Arc<EndedTransactions>, 
     }
 }
 
-/// Verifies the part of the journal that the start did not read, so that damage is reported while the branch table still has that part's
+/// Verifies the part of the journal that recovery did not read, so that damage is reported while the branch table still has that part's
 /// branches. Reads are small and throttled, because the journal's writer needs the disk in between, and because a stopping participant
 /// cannot release its data folder until the current read ends.
 async fn check_unread(
@@ -161,10 +161,10 @@ async fn check_unread(
                 tracing::error!(%participant, %error, "journal damaged or unreadable in a part that is needed only if the branch table is lost");
             }
         }
-        let pause = (begun.elapsed() * CHECK_THROTTLE_FACTOR).max(MIN_CHECK_PAUSE);
+        let delay = (begun.elapsed() * CHECK_THROTTLE_FACTOR).max(MIN_CHECK_DELAY);
         tokio::select! {
             () = lifecycle.stopping() => return,
-            () = sleep(pause) => {}
+            () = sleep(delay) => {}
         }
     }
 }

@@ -47,9 +47,9 @@ mod tests {
         let jitter = Jitter::new(7);
         let mut backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(35));
         for whole in [10, 20, 35, 35] {
-            let pause = jitter.of(backoff.next_delay());
+            let delay = jitter.of(backoff.next_delay());
             let (low, high) = (Duration::from_micros(whole * 500), Duration::from_millis(whole));
-            assert!(low <= pause && pause <= high, "{pause:?} of {whole} ms");
+            assert!(low <= delay && delay <= high, "{delay:?} of {whole} ms");
         }
         backoff.reset();
         assert!(jitter.of(backoff.next_delay()) <= Duration::from_millis(10));

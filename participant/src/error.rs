@@ -75,7 +75,7 @@ pub enum StartError {
     Unreadable {
         /// Position of the record in the journal.
         sequence: Sequence,
-        /// The error in it.
+        /// The decoding error.
         source: UnreadableRecord,
     },
     /// The records contradict each other. No correct participant writes such a journal.
@@ -109,7 +109,7 @@ pub enum StartError {
     /// The resource manager lists a transaction as prepared that it has already committed: its data is an old copy.
     #[error(
         "the resource manager holds transaction {transaction} prepared, but it was committed: \
-         its data is older than the journal; restore both from the same copy. After a failover commit the transaction in the \
+         its data is older than the journal; restore both from the same copy. After a failover, commit the transaction in the \
          database instead: later commits may be missing"
     )]
     ResourceManagerBehind {
@@ -169,7 +169,8 @@ pub enum StopReason {
         source: Arc<dyn Error + Send + Sync>,
     },
     /// A bug: an assertion of this crate failed in a state change of a branch, or in a background task. The process must exit and restart:
-    /// the journal is correct, but the state in memory may not be. Also reported if the runtime that runs a shutdown ends before it.
+    /// the journal is correct, but the state in memory may not be. Also reported if the runtime that runs a shutdown is dropped before the
+    /// shutdown completes.
     Broken,
     /// The cluster has seen a later position of this participant than its journal contains. Either the participant runs from an old copy of
     /// its data, or another process runs in its place (R11). A restart does not help. The message has the address that the cluster knows.
@@ -203,7 +204,7 @@ impl fmt::Display for StopReason {
             Self::Outdated { message } => {
                 write!(
                     f,
-                    "it runs from an old copy of its data, or a second time: {message}"
+                    "it runs from an old copy of its data, or is running twice: {message}"
                 )
             }
             Self::Refused { message } => write!(f, "the cluster refused to register it: {message}"),
@@ -383,7 +384,9 @@ impl From<Refusal> for Status {
                 ErrorReason::BadState,
                 "the decision is recorded, but the service's resource manager cannot apply it; the branch waits for an operator",
             ),
-            Refusal::StillPending => Self::unavailable("still pending; the branch continues, retry"),
+            Refusal::StillPending => Self::unavailable(
+                "timed out waiting for the vote or acknowledgement; the branch may be in progress, retry",
+            ),
         }
     }
 }

@@ -110,7 +110,7 @@
 //! # Limits
 //!
 //! A promise in doubt is never copied forward, so the journal keeps every record since the oldest such promise. If a resource manager's
-//! data is older than the journal, the participant can detect that only from the transactions that it lists as prepared.
+//! data is older than the journal, the participant can detect that only from the transactions that the resource manager lists as prepared.
 
 mod background;
 mod backoff;

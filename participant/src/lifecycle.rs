@@ -43,14 +43,14 @@ pub(crate) fn spawn_tracked(
     tasks.spawn_on(watched(lifecycle, task), &lifecycle.runtime)
 }
 
-/// Wraps a detached task. If it panics the participant stops, because its work would silently remain undone: for example,
+/// Wraps a detached task. A panic stops the participant, because otherwise the task's work would silently remain undone: for example,
 /// branches in doubt would never inquire.
 pub(crate) fn watched<F: Future<Output = ()>>(
     lifecycle: &Arc<Lifecycle>,
     task: F,
 ) -> impl Future<Output = ()> + use<F> {
     let lifecycle = Arc::clone(lifecycle);
-    // An async block would store the task twice, and there may be one for each branch.
+    // Uses combinators to save memory: an async block would store the task's future twice, and each branch may have a task.
     AssertUnwindSafe(task).catch_unwind().map(move |ended| {
         if let Err(panic) = ended {
             lifecycle.stop(StopReason::Broken);
@@ -67,7 +67,7 @@ pub(crate) struct Lifecycle {
     /// Whether operations of new transactions are refused: the holds of earlier promises are missing, and an operation could take the
     /// resources of those promises.
     refuses_operations: AtomicBool,
-    /// A coordinator of another cluster has called.
+    /// Notified when a coordinator of another cluster calls.
     other_cluster: Notify,
     runtime: Handle,
 }
@@ -84,7 +84,7 @@ impl Lifecycle {
     }
 
     /// The runtime that has started the participant. It runs the participant's tasks, because a caller's runtime may end before them. Only
-    /// a shutdown prefers its caller's runtime, because this one may have ended or be idle.
+    /// a shutdown prefers its caller's runtime, because the participant's runtime may have ended or be idle.
     pub(crate) fn runtime(&self) -> &Handle {
         &self.runtime
     }
@@ -131,12 +131,10 @@ impl Lifecycle {
         }
     }
 
-    /// Refuses operations of new transactions.
     pub(crate) fn refuse_operations(&self) {
         self.refuses_operations.store(true, Ordering::Relaxed);
     }
 
-    /// Admits operations of new transactions again.
     pub(crate) fn admit_operations(&self) {
         self.refuses_operations.store(false, Ordering::Relaxed);
     }
@@ -146,7 +144,7 @@ impl Lifecycle {
         self.registered.send_replace(true);
     }
 
-    /// Marks the data as unconfirmed: no branch is promised before the cluster has confirmed it again.
+    /// Clears the registration: no branch is promised until the cluster has confirmed a new registration.
     pub(crate) fn unregister(&self) {
         self.registered.send_replace(false);
     }
@@ -170,7 +168,7 @@ impl Lifecycle {
         self.other_cluster.notify_one();
     }
 
-    /// Resolves when another cluster has called since the last time.
+    /// Resolves when another cluster has called since the previous wait ended.
     pub(crate) async fn called_by_other_cluster(&self) {
         self.other_cluster.notified().await;
     }
@@ -186,7 +184,7 @@ impl Lifecycle {
         });
     }
 
-    /// Refuses new transactions. False if the participant is not serving, so that there is nothing to drain.
+    /// Refuses new transactions. False if the participant is neither serving nor draining, in which case there is nothing to drain.
     pub(crate) fn drain(&self) -> bool {
         self.state.send_if_modified(|state| {
             if matches!(state, ParticipantState::Serving) {
@@ -196,7 +194,6 @@ impl Lifecycle {
         })
     }
 
-    /// Begins the shutdown.
     pub(crate) fn begin_shutdown(&self) {
         self.state.send_if_modified(|state| {
             let running = matches!(
@@ -251,7 +248,6 @@ impl Lifecycle {
         }
     }
 
-    /// Subscribes to the state.
     pub(crate) fn state(&self) -> watch::Receiver<ParticipantState> {
         self.state.subscribe()
     }

@@ -102,7 +102,7 @@ const ALL: [Metric; 24] = [
     gauge_metric(
         REGISTERED,
         Unit::Count,
-        "1 once the cluster has confirmed this start, else 0: nothing new is promised.",
+        "1 once the cluster has confirmed this start, else 0. While it is 0, new transactions are refused.",
     ),
     counter_metric(INQUIRY_CALLS, "Calls that carried inquiries."),
     counter_metric(INQUIRIES, "Branches inquired about, counted at each inquiry."),
@@ -111,7 +111,7 @@ const ALL: [Metric; 24] = [
         "Inquiries that the coordinators refused to answer.",
     ),
     counter_metric(VOTES, "Votes by kind, without repeats."),
-    counter_metric(BRANCHES, "Finished branches that held something, by outcome."),
+    counter_metric(BRANCHES, "Committed and aborted branches, by outcome."),
     counter_metric(JOINS, "Operations of interactive transactions, by result."),
     counter_metric(
         JOINS_EXPIRED,
@@ -124,7 +124,7 @@ const ALL: [Metric; 24] = [
     counter_metric(REFUSALS, "Messages refused, by call and reason."),
     counter_metric(
         FORBIDDEN,
-        "Messages refused because their sender is no coordinator, by its role.",
+        "Messages refused because their sender is not a coordinator, by the sender's role.",
     ),
     gauge_metric(
         CERTIFICATE_REMAINING,
@@ -136,10 +136,7 @@ const ALL: [Metric; 24] = [
         Unit::Seconds,
         "Time until the certificate of this participant should be renewed.",
     ),
-    counter_metric(
-        RELOADS_FAILED,
-        "Changes of the certificate folder that could not be used.",
-    ),
+    counter_metric(RELOADS_FAILED, "Failed reloads of the certificate folder."),
     counter_metric(DUPLICATES, "Repeated and late messages, which changed nothing."),
     counter_metric(
         VIOLATIONS,
@@ -151,7 +148,7 @@ const ALL: [Metric; 24] = [
     ),
     counter_metric(
         JOURNAL_DAMAGES,
-        "Files of the journal found damaged that the start did not need. Anything but zero is an alarm.",
+        "Damaged journal files that recovery did not need to read. Anything but zero is an alarm.",
     ),
 ];
 
@@ -161,7 +158,7 @@ pub(crate) enum Call {
     Prepare,
     Commit,
     Abort,
-    /// A message of a stream that cannot be parsed, so its kind is unknown.
+    /// A stream message that cannot be parsed, so its kind is unknown.
     Exchange,
 }
 
@@ -292,7 +289,6 @@ impl Metrics {
         counter!(FORBIDDEN, "participant" => self.name(), "role" => role)
     }
 
-    /// Counts a refused message.
     pub(crate) fn count_refusal(&self, call: Call, reason: ErrorReason) {
         self.refusals(call, reason).increment(1);
     }
@@ -352,7 +348,6 @@ pub(crate) struct Gauges {
     reloads_failed: Counter,
 }
 
-/// The values of the gauges.
 #[derive(Clone, Copy)]
 pub(crate) struct GaugeValues {
     pub(crate) in_doubt: usize,

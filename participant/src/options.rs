@@ -25,26 +25,25 @@ pub struct ParticipantOptions {
     /// The data folder, exclusive to this participant. Has `journal/` and `branches/`; created if missing. Empty for a participant
     /// [without one](Self::without_folder).
     pub data: PathBuf,
-    /// Maximum branches in flight. Each has its redo in memory, and locks in the resource manager. Above it new transactions are refused
-    /// with a retry hint; known ones continue. Default 4096, the capacity of one connection; with redos of 64 KiB that is 256 MiB.
+    /// Maximum branches in flight. Each has its redo in memory, and locks in the resource manager. Above this limit new transactions are
+    /// refused with a retry hint; known ones continue. Default 4096, the capacity of one connection; with redos of 64 KiB that is 256 MiB.
     pub in_flight: usize,
     /// Limits of a request, the same as the cluster's.
     pub request: Limits,
-    /// Maximum length of a redo in bytes; a longer one makes the branch vote No. Default 64 KiB: every Yes
-    /// forces it to disk.
+    /// Maximum length of a redo in bytes; a longer one makes the branch vote No. Default 64 KiB: every Yes forces its redo to disk.
     pub redo_bytes: usize,
     /// Maximum callers that wait for one branch's vote, or for its acknowledgement. Callers retry while their
-    /// first call still waits, so there are a few; default 32.
+    /// first call still waits, so a few waiters are normal. Default 32.
     pub waiters_per_branch: usize,
-    /// Maximum finished branches in memory that await the branch table. Above it new transactions are refused until the table
+    /// Maximum finished branches in memory that await the branch table. Above this limit new transactions are refused until the table
     /// catches up. Default 65 536, some tens of megabytes.
     pub unremembered: usize,
     /// Maximum read-only branches in memory. Each is remembered until some seconds after its deadline. Above the maximum, those with the
     /// oldest deadlines are dropped first, which is safe (R4). Default 4096.
     pub read_only_remembered: usize,
     /// Maximum time for which the work of an interactive transaction is held before the vote, whatever its context requests. Default 5
-    /// minutes: a person may be at the other end, and other transactions wait for the holds. If this limit is shorter than the time that
-    /// the context requests, the reply tells the initiator.
+    /// minutes: the initiator may be waiting for a person, but other transactions wait for the holds. If this limit is shorter than the
+    /// time that the context requests, the reply tells the initiator.
     pub joined_for_at_most: Duration,
     /// Time in doubt after which a branch inquires about its decision. Default 300 ms: many times the duration of a healthy transaction,
     /// and less than an election.
@@ -135,7 +134,7 @@ impl ParticipantOptions {
 
     /// Adds the certificate of this participant, for TLS with the coordinators:
     /// `options.with_credentials(Credentials::open("certificates/bank-north")?)`. Messages of coordinators are then accepted from
-    /// certified nodes only. Without it all connections are plain text. Needs the feature `tls`.
+    /// certified nodes only. Without a certificate all connections are plain text. Needs the feature `tls`.
     pub fn with_credentials(self, credentials: Credentials) -> StartOptions {
         StartOptions {
             options: self,

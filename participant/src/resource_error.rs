@@ -38,8 +38,8 @@ impl ResourceError {
         }
     }
 
-    /// The prepared transaction is gone, or the data no longer allows it, and a retry would not help. The storage is sound. The
-    /// participant [sets the branch aside](crate::ResourceManager#a-promise-that-cannot-be-kept) and serves all others.
+    /// The prepared transaction is gone, or the data no longer allows it to be finished, and a retry would not help. The storage is sound.
+    /// The participant [sets the branch aside](crate::ResourceManager#a-promise-that-cannot-be-kept) and keeps serving all other branches.
     pub fn promise_lost(source: impl Into<Box<dyn Error + Send + Sync>>) -> Self {
         Self::failed(LostPromise(source.into()))
     }

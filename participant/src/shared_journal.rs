@@ -1,7 +1,7 @@
 //! A journal that several identical processes of one participant share, in the database of their service.
 //!
-//! Database adapters implement it, and must also be able to commit or roll back what another process has prepared. Calls are retried after
-//! [`ResourceError::Unavailable`], except `promise`, `lock`, `unlock` and `leave`.
+//! Database adapters implement the journal, and must also be able to commit or roll back what another process has prepared. Calls are
+//! retried after [`ResourceError::Unavailable`], except `promise`, `lock`, `unlock` and `leave`.
 
 use std::future::ready;
 use std::pin::Pin;
@@ -51,10 +51,10 @@ pub trait SharedJournal: Send + Sync + 'static {
     fn find(&self, transaction: TransactionId) -> JournalFuture<'_, Lookup>;
 
     /// Locks a transaction that this process has joined with read-only operations. Coordinators may ask any process for the vote, so while
-    /// the lock is held, [`find`](Self::find) refers the other processes to this one. [`unlock`](Self::unlock) releases the lock, and so
-    /// does `abort` with a redo.
+    /// the lock is held, [`find`](Self::find) returns this process's address to the other processes. [`unlock`](Self::unlock) releases the
+    /// lock, and so does `abort` with a redo.
     ///
-    /// The default locks nothing, so that such a transaction aborts if a coordinator asks another process.
+    /// The default locks nothing, so such a transaction aborts if a coordinator asks another process.
     fn lock(&self, transaction: TransactionId) -> JournalFuture<'_, ()> {
         let _ = transaction;
         Box::pin(ready(Ok(())))
@@ -71,19 +71,20 @@ pub trait SharedJournal: Send + Sync + 'static {
     fn open_promises(&self) -> JournalFuture<'_, Vec<TransactionId>>;
 
     /// Marks a transaction as committed after the database has lost its promise and an operator has applied the Commit by hand. From then
-    /// on [`find`](Self::find) returns [`Lookup::Committed`] to every process. [`sync`](Self::sync) makes it durable.
+    /// on [`find`](Self::find) returns [`Lookup::Committed`] to every process. [`sync`](Self::sync) makes the mark durable.
     ///
-    /// The default marks nothing, so that the other processes refuse a repeated Commit.
+    /// The default marks nothing, so the other processes refuse a repeated Commit.
     fn settle(&self, transaction: TransactionId, request: RequestHash) -> JournalFuture<'_, ()> {
         let _ = (transaction, request);
         Box::pin(ready(Ok(())))
     }
 
     /// Makes all earlier commits durable, and returns a position that covers them: any copy of the data at that position has these commits.
-    /// The participant repeats a commit that it began in another generation than the returned one.
+    /// The participant repeats a commit that it began in a generation other than the returned one.
     fn sync(&self) -> JournalFuture<'_, Witness>;
 
-    /// Transactions below this one are closed: nothing more is promised under their ids, and their outcomes may be forgotten (R7).
+    /// Closes the transactions with ids less than `below`: nothing more is promised under their ids, and their outcomes may be forgotten
+    /// (R7).
     fn close_below(&self, below: TransactionId) -> JournalFuture<'_, ()>;
 }
 
@@ -96,7 +97,7 @@ pub struct SharedState {
     pub is_confirmed: bool,
     /// The cluster that the participant belongs to, if known.
     pub identity: Option<ClusterIdentity>,
-    /// Transactions below it are closed.
+    /// The watermark: transactions below this id are closed.
     pub closed: Option<TransactionId>,
     /// The addresses of all live processes, sorted.
     pub addresses: Vec<String>,
@@ -149,7 +150,7 @@ pub enum Lookup {
     },
     /// The transaction is closed. If it was committed, the journal has forgotten that.
     Closed {
-        /// All transactions below this one are closed.
+        /// The watermark: all transactions with smaller ids are closed.
         below: TransactionId,
     },
 }

@@ -46,7 +46,7 @@ pub struct Statistics {
     pub joins_refused: u64,
     /// Branches of interactive transactions whose deadline passed before a vote was requested.
     pub joins_expired: u64,
-    /// Calls refused because their context was malformed, of another cluster, expired, or too far ahead of this clock.
+    /// Calls refused because their context was malformed, of another cluster, expired, or too far ahead of this participant's clock.
     pub bad_contexts: u64,
     /// Repeated and late messages, which changed nothing.
     pub duplicates: u64,
@@ -61,7 +61,8 @@ pub struct Statistics {
     pub overloads: u64,
     /// Calls of the resource manager that returned `Unavailable` or panicked.
     pub resource_manager_errors: u64,
-    /// Damaged parts of the journal that were found after the start, which did not need to read them. Anything but zero is an alarm (R10).
+    /// Damaged parts of the journal that recovery did not need to read, and that the background check found later. Anything but zero is an
+    /// alarm (R10).
     pub journal_damages: u64,
     /// Whether the cluster has confirmed the registration of this start.
     pub registered: bool,

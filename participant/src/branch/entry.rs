@@ -24,7 +24,7 @@ pub(crate) struct Entry {
     pub(crate) branch: Branch,
     /// Generation and position of its Prepared record, if this process knows them.
     pub(crate) promised_at: Option<Witness>,
-    /// The sync of the shared journal that covers its commit, if this process has made one.
+    /// The sync of the shared journal that covers its commit, if this process has performed that sync.
     pub(crate) synced_at: Option<Witness>,
     /// Whether the branch table has the branch, so that the entry can be evicted.
     pub(crate) is_stored: bool,
@@ -241,7 +241,7 @@ pub(crate) trait ReplyHandle<A>: Send {
 
 impl<A: Send> ReplyHandle<A> for oneshot::Sender<Result<A, Refusal>> {
     fn reply(self: Box<Self>, answer: Result<A, Refusal>) {
-        // The caller may have disconnected.
+        // The send fails only if the caller has disconnected and needs no answer.
         let _ = self.send(answer);
     }
 
@@ -265,7 +265,7 @@ pub(crate) enum Requester {
 }
 
 impl Requester {
-    /// When its caller stops waiting.
+    /// The caller's deadline. None for a join or an internal input.
     pub(super) fn waits_until(&self) -> Option<Instant> {
         match self {
             Self::Vote(waiter) => Some(waiter.until),
@@ -283,7 +283,7 @@ impl Requester {
         }
     }
 
-    /// Answers a caller that waits for a vote.
+    /// Answers a caller that waits for a vote, and returns `Internal`. Returns any other requester unchanged.
     pub(crate) fn answer_vote(self, answer: &PrepareVote) -> Self {
         match self {
             Self::Vote(waiter) => {

@@ -99,7 +99,7 @@ impl FinishedBranches {
             }
             tokio::select! {
                 () = lifecycle.stopping() => return,
-                // Fails only without a sender, and `branches` owns it.
+                // Cannot fail: `branches` keeps the sender alive.
                 _ = watermark.changed() => {}
             }
             // Transactions that are closed meanwhile share the next round.

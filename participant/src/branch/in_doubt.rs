@@ -76,7 +76,7 @@ impl BranchesInDoubt {
         commit_target(transaction, || self.lock().schedule.in_doubt().collect())
     }
 
-    /// Resets the backoff after refused inquiries, because a coordinator runs the transaction.
+    /// Resets the backoff from refused inquiries, because a coordinator is running the transaction.
     pub(crate) fn note_adopted(&self, transaction: TransactionId) {
         self.lock().schedule.note_adopted(transaction);
     }
@@ -86,7 +86,6 @@ impl BranchesInDoubt {
         self.lock().inquiries.push(inquiry);
     }
 
-    /// Takes the queued inquiries.
     pub(crate) fn take_inquiries(&self) -> Vec<Inquiry> {
         std::mem::take(&mut self.lock().inquiries)
     }
@@ -105,10 +104,10 @@ impl BranchesInDoubt {
         }
     }
 
-    /// Takes every branch that is due, and postpones its next inquiry by `pause`.
-    pub(crate) fn take_due(&self, pause: Duration) -> Vec<TransactionId> {
+    /// Takes every branch that is due, and postpones its next inquiry by `delay`.
+    pub(crate) fn take_due(&self, delay: Duration) -> Vec<TransactionId> {
         let now = self.started.elapsed();
-        self.lock().schedule.take_due(now, pause)
+        self.lock().schedule.take_due(now, delay)
     }
 
     /// The number of branches in doubt, and the time at which the oldest one was prepared.

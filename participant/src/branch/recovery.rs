@@ -52,7 +52,7 @@ impl BranchRecovery {
         promises: Vec<RecoveredBranch>,
     ) -> Option<Result<Vec<TransactionId>, StartError>> {
         if let Some(shared) = self.calls.shared() {
-            // The database keeps the holds, and other running processes may serve the promises.
+            // Nothing needs restoring: the database keeps the holds, and other running processes may serve the promises.
             let state = self.calls.heartbeat(shared, &self.options.address).await?;
             shared.update_progress(&state);
             self.branches.raise_watermark(state.closed);

@@ -127,9 +127,9 @@ impl Branches {
                 }
             },
         };
-        let (had_only_read, deadline) = (entry.branch.is_read_only(), entry.branch.voting_deadline(&input));
+        let (was_read_only, deadline) = (entry.branch.is_read_only(), entry.branch.voting_deadline(&input));
         self.step_entry(entry, input, requester);
-        let only_read = !had_only_read && entry.branch.is_read_only();
+        let became_read_only = !was_read_only && entry.branch.is_read_only();
         // From here on a shutdown waits for the call.
         let next_call = entry
             .next_call
@@ -139,7 +139,7 @@ impl Branches {
             shard.remove(&transaction);
         }
         drop(shard);
-        if only_read {
+        if became_read_only {
             self.remember_read_only(transaction, deadline.unwrap_or_else(|| self.clock.now()));
         }
         if let Some((call, _running)) = next_call {
@@ -199,7 +199,7 @@ impl Branches {
         self.step(transaction, BranchInput::Applied, Requester::Internal);
     }
 
-    /// Commits a branch of a shared journal again, whose redo is always empty.
+    /// Repeats the commit of a branch in a shared journal. Such a branch always has an empty redo.
     pub(super) fn repeat_commit(self: &Arc<Self>, transaction: TransactionId) {
         self.call(transaction, self.effects.commit_call(transaction, Bytes::new()));
     }
@@ -213,7 +213,7 @@ impl Branches {
     /// Steps the branches whose records are durable. Calls are serialized, so when this one returns, any concurrent call has also stepped
     /// the branches that it took.
     pub(crate) fn confirm_recorded(self: &Arc<Self>) {
-        let _turn = self.confirming.lock().unwrap_or_else(PoisonError::into_inner);
+        let _guard = self.confirming.lock().unwrap_or_else(PoisonError::into_inner);
         for transaction in self.store.take_recorded() {
             self.step(transaction, BranchInput::Recorded, Requester::Internal);
         }
@@ -369,7 +369,7 @@ impl Branches {
         committed
     }
 
-    /// Announces a caller that may have to wait, so that its timeout is checked.
+    /// Wakes the timeout scan, because a caller may have to wait.
     pub(super) fn note_waiter(&self) {
         self.waiter_added.notify_one();
     }
@@ -383,16 +383,16 @@ impl Branches {
     pub(crate) fn expire_waiters(&self) -> bool {
         let now = Instant::now();
         let stuck = &self.stuck;
-        let mut others_wait = false;
+        let mut has_waiters = false;
         for mut shard in self.shards.each() {
             for (transaction, entry) in shard.iter_mut() {
                 if !stuck.is_empty() && stuck.is_set_aside(*transaction) {
                     entry.refuse_acknowledgements();
                 }
-                others_wait |= entry.expire_waiters(now);
+                has_waiters |= entry.expire_waiters(now);
             }
         }
-        others_wait
+        has_waiters
     }
 
     /// Reads the entry of a branch that is in memory, under the lock of its shard.

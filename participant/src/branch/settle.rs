@@ -64,7 +64,7 @@ impl SetAsideBranches {
         // A separate task, so that a cancelled caller does not interrupt the settlement. A shutdown waits for the task.
         spawn_tracked(&self.lifecycle, &self.tasks, async move {
             if let Some(settled) = this.record_settled(transaction, settlement).await {
-                // The caller may have been cancelled.
+                // The send fails only if the caller was cancelled and needs no result.
                 let _ = sender.send(settled);
             }
         });
@@ -124,10 +124,11 @@ impl SetAsideBranches {
         settlement: Settlement,
     ) -> Option<Result<(), StopReason>> {
         let decision = self.pending_decision(transaction);
-        // In a shared journal only a promise has an empty redo. The abort of unpromised work must not end another process's promise.
+        // With a shared journal, calls `settle` only for a promise, which an empty redo identifies. For the abort of unpromised work, the
+        // call could end another process's promise.
         if self.calls.shared().is_none() || decision.as_ref().is_some_and(|decision| decision.redo.is_empty())
         {
-            // Precedes the record, because a start refuses a committed transaction that the resource manager still lists.
+            // Precedes the record, because the next start fails if the resource manager still lists a committed transaction as prepared.
             self.calls.settle(transaction, settlement).await?;
         }
         let mut synced_at = None;

@@ -191,7 +191,7 @@ impl SharedBranches {
                     if let Some(answer) = peer_answer {
                         return Some(AnswerSource::Peer(answer));
                     }
-                    // The holder is this process, or has not answered. If it has died, its lock lasts until the database ends its session.
+                    // The holder is this process, or has not answered. A dead holder keeps its lock until the database ends its session.
                     self.supervisor.wait(POLL_INTERVAL).await?;
                 }
                 JournaledBranch::Committed { request_hash } => {
@@ -228,7 +228,7 @@ impl SharedBranches {
                     if self.adopt(transaction, promise, witness) != Replacement::Unresolved {
                         return Some(AnswerSource::LocalBranch);
                     }
-                    // The branch can take over the promise once the call of this process has ended.
+                    // The branch can take over the promise once this process's call to the resource manager has returned.
                     self.supervisor.wait(backoff.next_delay()).await?;
                 }
             }
@@ -285,7 +285,8 @@ impl SharedBranches {
     }
 
     /// Whether a promise has to be read again before a vote. A promise of an earlier generation may be missing from the database, and a
-    /// promise from before a [restore](Branches::mark_promises_outdated) may already have a decision that this process has not seen.
+    /// promise from before a [cluster restore](Branches::mark_promises_outdated) may already have a decision that this process has not
+    /// seen.
     fn is_outdated(&self, entry: &Entry) -> bool {
         let generation = entry.promised_at.map(|witness| witness.generation);
         generation != Some(self.shared.generation())
@@ -307,7 +308,8 @@ impl SharedBranches {
             if self.is_in_flight(transaction) {
                 continue;
             }
-            // A failed lookup is skipped until the next round, because it may keep failing until a later promise in this list has ended.
+            // Retries a failed lookup only in the next round, because the lookup may keep failing until a later promise in this list has
+            // ended.
             if let Some(JournaledBranch::Promised { promise, witness }) =
                 self.calls.try_find(&self.shared, transaction).await?
                 && self.adopt(transaction, promise, witness) == Replacement::Done
@@ -325,7 +327,7 @@ impl SharedBranches {
             if let (StuckCall::Commit, Some(JournaledBranch::Committed { .. }))
             | (StuckCall::Abort, Some(JournaledBranch::Nothing)) = (branch.call, found)
             {
-                // An operator may have released it here as well.
+                // Ignores the error, because an operator may already have released the branch in this process.
                 let _ = self.stuck.release(branch.transaction, Release::Retry);
             }
         }

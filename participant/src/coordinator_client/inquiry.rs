@@ -42,11 +42,11 @@ impl Inquirer {
                 () = self.lifecycle.stopping() => return,
                 () = rounds.until_due(&self.in_doubt) => {}
             }
-            let pause = self.jitter.of(rounds.backoff.next_delay());
+            let delay = self.jitter.of(rounds.backoff.next_delay());
             // A cancelled round has handled every answer that it received; the other branches inquire after the participant's restart.
             let asked = tokio::select! {
                 () = self.lifecycle.stopping() => return,
-                asked = self.ask_round(pause, rounds.failures) => asked,
+                asked = self.ask_round(delay, rounds.failures) => asked,
             };
             let begins_outage = rounds.record_round(&asked);
             match asked {
@@ -63,7 +63,7 @@ impl Inquirer {
             // The next round includes branches that become due meanwhile.
             tokio::select! {
                 () = self.lifecycle.stopping() => return,
-                () = tokio::time::sleep(pause.min(INITIAL_INQUIRY_BACKOFF)) => {}
+                () = tokio::time::sleep(delay.min(INITIAL_INQUIRY_BACKOFF)) => {}
             }
         }
     }
@@ -73,8 +73,8 @@ impl Inquirer {
     /// The first call that fails ends the round, because the others would most likely fail too. After each
     /// failure the next round starts with another batch, so that a batch that always fails does not starve
     /// the others.
-    async fn ask_round(&self, pause: Duration, failures: usize) -> Result<bool, CallError> {
-        for transaction in self.in_doubt.take_due(pause) {
+    async fn ask_round(&self, delay: Duration, failures: usize) -> Result<bool, CallError> {
+        for transaction in self.in_doubt.take_due(delay) {
             self.branches
                 .step(transaction, BranchInput::TimerFired, Requester::Internal);
         }
@@ -138,7 +138,7 @@ impl Inquirer {
     }
 }
 
-/// The rounds of inquiries so far.
+/// Retry state across rounds of inquiries.
 struct Rounds {
     backoff: Backoff,
     /// Whether an outage is ongoing: the last round failed, and its branches are still in doubt.
@@ -148,9 +148,9 @@ struct Rounds {
 }
 
 impl Rounds {
-    fn new(pause_max: Duration) -> Self {
+    fn new(max_backoff: Duration) -> Self {
         Self {
-            backoff: Backoff::new(INITIAL_INQUIRY_BACKOFF, pause_max),
+            backoff: Backoff::new(INITIAL_INQUIRY_BACKOFF, max_backoff),
             is_failing: false,
             failures: 0,
         }
@@ -186,10 +186,10 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn an_outage_ends_once_the_decisions_are_delivered() {
-        let pause_max = INITIAL_INQUIRY_BACKOFF * 10;
+        let max_backoff = INITIAL_INQUIRY_BACKOFF * 10;
         let [first, second] = [1, 2].map(|at| TransactionId::new(Timestamp::from_unix_ms(at), 0));
         let in_doubt = BranchesInDoubt::new(INITIAL_INQUIRY_BACKOFF);
-        let mut rounds = Rounds::new(pause_max);
+        let mut rounds = Rounds::new(max_backoff);
         let failed = Err::<bool, _>("no leader");
         in_doubt.note_prepared(first, Timestamp::default());
         for round in 0..8 {
@@ -198,23 +198,26 @@ mod tests {
             assert_eq!(
                 rounds.record_round(&failed),
                 round == 0,
-                "an outage is logged once"
+                "only the first failed round may begin an outage"
             );
             sleep(INITIAL_INQUIRY_BACKOFF).await;
         }
         assert_eq!(
             rounds.backoff.next_delay(),
-            pause_max,
-            "the branch is still in doubt"
+            max_backoff,
+            "the backoff must stay at its maximum while the branch is in doubt"
         );
 
         in_doubt.note_resolved(first);
         let next_outage = async {
-            sleep(pause_max).await;
+            sleep(max_backoff).await;
             in_doubt.note_prepared(second, Timestamp::default());
         };
         tokio::join!(rounds.until_due(&in_doubt), next_outage);
         assert_eq!(rounds.backoff.next_delay(), INITIAL_INQUIRY_BACKOFF);
-        assert!(rounds.record_round(&failed), "the next outage is logged");
+        assert!(
+            rounds.record_round(&failed),
+            "the failure must begin a new outage"
+        );
     }
 }

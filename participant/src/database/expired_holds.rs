@@ -18,8 +18,8 @@ pub(super) struct ExpiredHolds {
     attempts: Mutex<BTreeMap<HoldId, ExpiryTask>>,
     /// Maximum attempts that run at a time.
     parallel: usize,
-    /// How long a search waits for the first attempt that hangs. The wait halves with each further one, so the total is below twice this
-    /// time.
+    /// How long a search waits for the first attempt that hangs. The wait halves with each further attempt that hangs, so the total stays
+    /// below twice this duration.
     wait: Duration,
 }
 
@@ -98,8 +98,8 @@ impl ExpiredHolds {
                 continue;
             }
             // Retries leave one slot free for first attempts, unless there is only one slot.
-            let kept_free = usize::from(earlier.is_some() && self.parallel > 1);
-            if running(&attempts) + kept_free >= self.parallel {
+            let headroom = usize::from(earlier.is_some() && self.parallel > 1);
+            if running(&attempts) + headroom >= self.parallel {
                 break;
             }
             let releasing = await_release(participant.clone(), hold.clone(), release(hold.clone()));

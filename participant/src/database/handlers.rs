@@ -8,7 +8,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 
-/// Prefix of a ticket. No JSON begins with it.
+/// Prefix of a ticket. No JSON text begins with these bytes, so a JSON operation is never mistaken for a ticket.
 const TICKET: &[u8] = b"\0unanimo handler ";
 
 /// Waiting queries, by their ticket.

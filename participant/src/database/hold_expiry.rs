@@ -49,7 +49,7 @@ impl HoldExpiry {
         self.enabled.get_or_try_init(|| start).await.copied()
     }
 
-    /// Whether the service uses holds, so that their table exists.
+    /// Whether the service has enabled holds. If so, their table exists.
     pub fn is_enabled(&self) -> bool {
         self.enabled.initialized()
     }

@@ -1,7 +1,7 @@
 //! The idle connections of a pool.
 //!
-//! After a failure of the server's machine, each idle connection would fail one call by a timeout. TCP keepalives take long to detect that,
-//! and not every driver has them. So a connection that was idle for some time is probed before its use.
+//! After a failure of the server's machine, each idle connection would make one call time out. TCP keepalives are slow to detect the
+//! failure, and not every driver has them. So a connection that was idle for some time is probed before it is reused.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -29,8 +29,8 @@ impl<C> IdleConnections<C> {
 
     /// Takes the most recent connection that `is_closed` does not reject, with the time that it was idle.
     ///
-    /// `probe` returns its connection if the server answers on it. After a failure, or at most `within`, the connections that have been idle
-    /// for longer are closed, too.
+    /// `probe` returns its connection if the server answers on it. `within` caps the probe's timeout. If the probe fails or times out, the
+    /// probed connection is closed, and so are those that have been idle for longer.
     pub async fn take<F: Future<Output = Option<C>>>(
         &self,
         within: Duration,
@@ -43,7 +43,7 @@ impl<C> IdleConnections<C> {
         if idle_time < PROBE_AFTER {
             return Some((connection, idle_time));
         }
-        // Boxed, because every statement would copy the future of the probe.
+        // Boxed, because the probe would otherwise enlarge the future of every statement, even when no probe runs.
         let probed = Box::pin(timeout(PROBE_TIMEOUT.min(within), probe(connection))).await;
         let Ok(Some(connection)) = probed else {
             self.lock().retain(|(_, other)| *other > since);

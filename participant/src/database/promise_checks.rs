@@ -30,8 +30,8 @@ pub async fn count_lost<F: Future<Output = Result<bool, ResourceError>>>(
 
 /// Logs and counts the promises in `listed` that have ended in this process, and that `list_again` still returns.
 ///
-/// `listed` has promises at the server, and `list_again` only those of this run. `is_known` says whether this process still works on a
-/// branch. One list is no proof, because a promise may end while its reply is in transit.
+/// `listed` contains promises that the server has listed; `list_again` returns only those of this run. `is_known` says whether this process
+/// still works on a branch. One listing is not enough, because a promise may end while the server's reply is in transit.
 ///
 /// # Errors
 ///

@@ -33,7 +33,7 @@ use crate::statistics::Counters;
 use crate::storage::{BranchTable, ReplayResult, Store};
 use crate::{ParticipantOptions, Parts, StartError, StartOptions};
 
-/// Replaces longer timeouts, because `Duration::MAX` overflows an instant.
+/// Cap on configured timeouts, because adding `Duration::MAX` to an `Instant` overflows.
 const MAX_TIMEOUT: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 
 /// Opens a participant. Has no type parameters, so that it is compiled here and not in each service.

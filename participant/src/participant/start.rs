@@ -95,10 +95,10 @@ impl Participant {
                 Ok((disk, opened))
             });
             let (disk, opened) = opened.await?;
-            let beneath = Arc::new(opened.table);
+            let backing = Arc::new(opened.table);
             // Finished branches are written to memory first, because the journal restores those that a crash loses. Keys arrive in order,
             // which packs well.
-            let (table, writer) = WriteBackTable::new(Arc::new(PackedTable::new(Arc::clone(&beneath) as _)));
+            let (table, writer) = WriteBackTable::new(Arc::new(PackedTable::new(Arc::clone(&backing) as _)));
             let table = Arc::new(table);
             writer.spawn().map_err(|source| StartError::Data {
                 path: options.data.clone(),
@@ -115,7 +115,7 @@ impl Participant {
             let participant = assemble(start, parts, manager).await?;
             if opened.set_aside.is_some() {
                 let guard = StartGuard::new(&participant.inner.lifecycle);
-                on_blocking_thread(move || table.checkpoint().and_then(|()| beneath.rebuilt())).await?;
+                on_blocking_thread(move || table.checkpoint().and_then(|()| backing.rebuilt())).await?;
                 guard.disarm();
             }
             Ok(participant)

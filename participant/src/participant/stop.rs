@@ -32,8 +32,8 @@ impl Participant {
     /// The shutdown signal for an application that runs its own server, with the participant's [`service`](Self::service) among its gRPC
     /// services. When `signal` resolves or the participant fails, the returned future shuts the participant down, and then resolves.
     ///
-    /// A server waits for its connections to close, and coordinators keep theirs open until the participant has stopped. So if the server's
-    /// shutdown begins without the participant's, it never finishes.
+    /// A server waits for its connections to close, and coordinators keep theirs open until the participant has stopped. So the server's
+    /// shutdown never finishes unless the participant shuts down too.
     ///
     /// ```no_run
     /// # async fn serve(participant: unanimo_participant::Participant) -> Result<(), tonic::transport::Error> {
@@ -87,7 +87,7 @@ impl Participant {
         }
     }
 
-    pub(crate) fn shutdown_patience(&self) -> Duration {
+    pub(crate) fn shutdown_timeout(&self) -> Duration {
         self.inner.options.shutdown_patience
     }
 }
@@ -124,7 +124,7 @@ impl Inner {
         let shutdown_timeout = self.options.shutdown_patience;
         self.drain(Instant::now() + shutdown_timeout).await;
         // Joined work is not in the journal, so no later start would abort it, and a resource manager that outlives the participant would
-        // keep its locks.
+        // keep that work's locks.
         if self.lifecycle.check_running().is_ok() {
             self.branches.abort_joined();
         }

@@ -41,7 +41,7 @@ pub(crate) trait AnyResourceManager: Send + Sync + 'static {
         redo: Option<Bytes>,
     ) -> BoxFuture<'_, Result<(), ResourceError>>;
     fn restore(&self, transaction: TransactionId, redo: Bytes) -> BoxFuture<'_, Result<(), ResourceError>>;
-    /// None if the resource manager does not implement it.
+    /// None if the resource manager does not implement `prepared`.
     fn prepared(&self) -> BoxFuture<'_, Result<Option<Vec<TransactionId>>, ResourceError>>;
     fn forget<'a>(&'a self, transactions: &'a [TransactionId]) -> BoxFuture<'a, Result<(), ResourceError>>;
     fn settle(

@@ -143,7 +143,7 @@ pub enum LockHolder {
 /// - **Before the participant starts**, terminate the connections of the service's earlier process, and wait
 ///   until they are gone: give them an `application_name`, and call `pg_terminate_backend(pid, timeout)` for
 ///   those that `pg_stat_activity` lists under it. The server may still run a `PREPARE TRANSACTION` of a
-///   process that is dead; it would be prepared after `prepared` has looked, and keep its locks for ever.
+///   process that is dead; that transaction would be missing from the result of `prepared`, and keep its locks for ever.
 /// - `synchronous_commit` must not be `off`: `commit` promises durability.
 /// - `lock_timeout` has to be set: without it the server waits for ever for the locks of a prepared
 ///   transaction. Its error 55P03 (`lock_not_available`) is a `No`, after `ROLLBACK`. So are 40P01 and 40001.
@@ -154,7 +154,7 @@ pub enum LockHolder {
 ///
 /// # MariaDB: XA
 ///
-/// The crate `unanimo-mariadb` does all of this around a service's SQL, or reserves instead, without XA.
+/// The crate `unanimo-mariadb` does all of this around a service's SQL, or uses reservations instead of XA.
 ///
 /// The XID's global part is the transaction's id, its branch qualifier the participant's name, at most 64 bytes each:
 /// `XA START 'id','participant'`. XA statements belong to one connection until `XA PREPARE`, and in practice until that connection is
@@ -189,8 +189,8 @@ pub trait ResourceManager: Send + Sync + 'static {
     /// # Errors
     ///
     /// After `Unavailable`, or a panic, [`abort`](Self::abort) is called and the branch votes No. With a
-    /// [shared journal](Self::shared_journal), the participant retries the `prepare` of a one-shot transaction after `Unavailable` and its
-    /// `abort`, until the voting deadline.
+    /// [shared journal](Self::shared_journal), the participant retries the `prepare` of a one-shot transaction after `Unavailable` until
+    /// the voting deadline, and calls `abort` before each retry.
     fn prepare(
         &self,
         transaction: TransactionId,
@@ -242,7 +242,7 @@ pub trait ResourceManager: Send + Sync + 'static {
         ready(Ok(Preparation::Yes { redo }))
     }
 
-    /// Applies the effects, and returns whether they are on disk. Releases the holds once the effects are durable. It is idempotent, also
+    /// Applies the effects, and returns whether they are on disk. Releases the holds once the effects are durable. It is idempotent, even
     /// across a restart: a repeated call changes nothing, and returns the same result.
     ///
     /// # Errors
@@ -255,8 +255,8 @@ pub trait ResourceManager: Send + Sync + 'static {
     ) -> impl Future<Output = Result<Durable, ResourceError>> + Send;
 
     /// Makes durable the effects of all earlier [`commit`](Self::commit) calls that returned [`Durable::AfterSync`], including repeated
-    /// calls that found nothing left to do. Called some tenths of a second after a commit
-    /// ([`sync_after`](crate::ParticipantOptions::sync_after)), or sooner if there are many.
+    /// calls that found nothing left to do. Called a few tenths of a second after a commit
+    /// ([`sync_after`](crate::ParticipantOptions::sync_after)), or sooner if the batch is full.
     ///
     /// After a crash before `sync` has returned, the transactions are in doubt again: [`restore`](Self::restore) is called for them, and
     /// `commit` once more, in any order. So until `sync` returns, no other transaction may be promised anything that depends on that order.
@@ -271,7 +271,7 @@ pub trait ResourceManager: Send + Sync + 'static {
         ready(Err(ResourceError::failed(missing)))
     }
 
-    /// Releases everything that is held for the transaction. Returns `Ok` also if nothing is held. The redo is absent if no call for the
+    /// Releases everything that is held for the transaction. Returns `Ok` even if nothing is held. The redo is absent if no call for the
     /// transaction has returned Yes, or if after a restart only [`prepared`](Self::prepared) lists the transaction.
     ///
     /// # Errors
@@ -299,7 +299,7 @@ pub trait ResourceManager: Send + Sync + 'static {
         redo: Bytes,
     ) -> impl Future<Output = Result<(), ResourceError>> + Send;
 
-    /// Transactions that the resource manager itself keeps prepared over a restart. A listed transaction that has no promise in the
+    /// Transactions that the resource manager itself keeps prepared across a restart. A listed transaction that has no promise in the
     /// participant's journal is aborted, once the cluster has confirmed that the journal is complete. Before that the journal may be
     /// missing or old, and other members may have committed. The participant also calls this method when a `commit` or `abort` has
     /// [failed](ResourceError::Failed): a transaction that is missing from the list was ended outside the participant.
@@ -338,7 +338,7 @@ pub trait ResourceManager: Send + Sync + 'static {
     }
 
     /// Durably removes what is left of a promise whose decision an operator has [applied by hand](crate::Participant::settle_branch), so
-    /// that [`prepared`](Self::prepared) does not list it. It must not apply the decision again. Returns `Ok` also if nothing is left. A
+    /// that [`prepared`](Self::prepared) does not list it. It must not apply the decision again. Returns `Ok` even if nothing is left. A
     /// resource manager that wraps another one has to forward this call.
     ///
     /// The default implementation does nothing, which is right if the operator's changes end the promise, too.
@@ -390,7 +390,7 @@ pub(super) async fn list_prepared(
 ) -> Result<Option<Vec<TransactionId>>, ResourceError> {
     let mut listing = pin!(manager.prepared());
     poll_fn(|context| {
-        // Each poll may run on another thread, with other calls on this one in between.
+        // Reset at each poll, because the task may move between threads, and other calls may set the flag between polls.
         USED_DEFAULT.set(false);
         let listed = listing.as_mut().poll(context);
         let is_own = !USED_DEFAULT.take();

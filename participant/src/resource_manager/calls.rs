@@ -24,9 +24,9 @@ use crate::resource_error::OtherHolder;
 use crate::shared_journal::UNREGISTERED;
 use crate::{Durable, Preparation, ResourceError, Settlement};
 
-/// Follows the error of a missing promise, if the shared journal may have forgotten its commit (R7).
-const MAY_BE_COMMITTED: &str = "if the transaction is closed, another process may have committed it and deleted its mark: check the \
-                                service's data before you apply it by hand";
+/// Appended to the error for a missing promise, if the shared journal may have forgotten its commit (R7).
+const MAY_BE_COMMITTED: &str = "another process may have committed it and deleted its mark: check the service's data before you apply \
+                                it by hand";
 
 /// Makes the calls to the resource manager. Once the participant has stopped, the users of this type cancel running calls by dropping them.
 pub(crate) struct ResourceCalls {
@@ -305,8 +305,8 @@ impl ResourceCalls {
                 }
                 Err(failure) => failure,
             };
-            let pause = self.supervisor.next_delay(&mut backoff);
-            Box::pin(self.wait_for_retry(transaction, what, redo, failure, pause)).await?;
+            let delay = self.supervisor.next_delay(&mut backoff);
+            Box::pin(self.wait_for_retry(transaction, what, redo, failure, delay)).await?;
         }
     }
 
@@ -336,20 +336,27 @@ impl ResourceCalls {
         what: StuckCall,
         redo: Option<&Bytes>,
         failure: CallFailure,
-        pause: Duration,
+        delay: Duration,
     ) -> Result<(), Interruption> {
         match failure {
             CallFailure::Unavailable(error) | CallFailure::Panicked(error) => {
                 self.stuck.record_failed_attempt(transaction, what, error);
-                self.supervisor.wait(pause).await.ok_or(Interruption::Stopping)
+                self.supervisor.wait(delay).await.ok_or(Interruption::Stopping)
             }
             CallFailure::PromiseLost(mut error) => {
                 if let (StuckCall::Commit, Some(shared)) = (what, &self.shared) {
+                    let is_closed = || Some(transaction) < shared.closed();
                     // The lookup updates the watermark: another process may have closed the transaction since the last heartbeat.
-                    let found = self.try_find(shared, transaction).await;
-                    let has_failed = found.ok_or(Interruption::Stopping)?.is_none();
-                    if has_failed || Some(transaction) < shared.closed() {
-                        error = format!("{error}; {MAY_BE_COMMITTED}");
+                    let is_known = is_closed()
+                        || self
+                            .try_find(shared, transaction)
+                            .await
+                            .ok_or(Interruption::Stopping)?
+                            .is_some();
+                    if is_closed() {
+                        error = format!("{error}; the transaction is closed, so {MAY_BE_COMMITTED}");
+                    } else if !is_known {
+                        error = format!("{error}; if the transaction is closed, {MAY_BE_COMMITTED}");
                     }
                 }
                 self.wait_for_operator(transaction, what, error).await

@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 const WINDOW: Duration = Duration::from_secs(10);
-/// Warnings in each window.
+/// Maximum number of warnings in each window.
 const WARNINGS: u32 = 10;
 
 /// Decides which failures are logged.

@@ -24,7 +24,7 @@ pub(super) struct MissingHold {
     pub(super) error: String,
     /// Whether the error is permanent.
     pub(super) is_lost: bool,
-    /// Whether the decision is Abort, so that nothing needs the holds.
+    /// Whether the decision is Abort, in which case the holds are not needed.
     pub(super) is_aborted: bool,
 }
 

@@ -48,7 +48,6 @@ impl PendingSync {
         }
     }
 
-    /// Takes the pending commits.
     pub(crate) fn take(&self) -> Vec<PendingCommit> {
         std::mem::take(&mut *self.lock())
     }

@@ -22,7 +22,7 @@ pub(crate) struct SharedCalls {
     pub(crate) peers: Peers,
     pub(super) participant: ParticipantId,
     pub(super) clock: Arc<dyn Clock>,
-    /// A rate limit, because a decision polls the journal until the promise is readable.
+    /// Rate-limits the logged errors, because the handler of a decision polls the journal until the promise is readable.
     pub(super) unreadable_promises: FailureLog,
     progress: Mutex<Progress>,
 }
@@ -77,7 +77,7 @@ impl SharedCalls {
         self.progress().closed
     }
 
-    /// Notes that the transactions below this one are closed.
+    /// Notes that the transactions with ids less than `below` are closed.
     pub(super) fn note_closed(&self, below: TransactionId) {
         let mut progress = self.progress();
         progress.closed = progress.closed.max(Some(below));

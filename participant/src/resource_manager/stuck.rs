@@ -44,7 +44,7 @@ pub struct StuckBranch {
     pub error: String,
     /// Time since this process detected the failure.
     pub since: Duration,
-    /// Whether its commit or abort is retried only on [request](crate::Participant::retry_branch), or once its holds are restored.
+    /// Whether the branch's commit or abort is retried only on [request](crate::Participant::retry_branch), or once its holds are restored.
     /// Otherwise the participant keeps retrying. Always true for [`StuckCall::Restore`], although the participant retries that call itself,
     /// at the latest when it receives the decision.
     pub set_aside: bool,

@@ -23,7 +23,7 @@ use crate::{DiskExecutor, ResourceError, StopReason};
 /// Initial backoff: short, because a lock may be released soon.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(10);
 
-/// Maximum length of the reason of a No, which is stored in the journal and the branch table, and sent to the
+/// Maximum length of a No vote's reason, which is stored in the journal and the branch table, and sent to the
 /// initiator.
 const REASON_BYTES: usize = 1024;
 
@@ -161,15 +161,15 @@ impl CallSupervisor {
     }
 
     /// Sleeps. None if the participant stops.
-    pub(crate) async fn wait(&self, pause: Duration) -> Option<()> {
+    pub(crate) async fn wait(&self, delay: Duration) -> Option<()> {
         // Both are cancel-safe.
         tokio::select! {
             () = self.lifecycle.stopping() => None,
-            () = tokio::time::sleep(pause) => Some(()),
+            () = tokio::time::sleep(delay) => Some(()),
         }
     }
 
-    /// The reason for a No, if the participant can continue after the failure.
+    /// Converts a failure into the reason for a No. After a storage failure, stops the participant and returns None.
     pub(super) fn reason_if_survivable(&self, failure: CallFailure) -> Option<String> {
         match failure {
             // The same operation may succeed later.

@@ -68,8 +68,8 @@ impl Endpoint {
         })
     }
 
-    /// Refuses unauthorized callers. Also refuses a cluster that was formed anew under the same name, because it has no record of this
-    /// participant's branches (R11).
+    /// Refuses unauthorized callers. Also refuses a cluster that formed anew under the same name, because that cluster has no record of
+    /// this participant's branches (R11).
     fn check<M>(&self, request: &Request<M>, callers: AllowedCallers) -> Result<(), Status> {
         self.check_peer(request.extensions(), callers)?;
         self.check_identity(request.metadata())
@@ -157,7 +157,7 @@ impl participant_server::Participant for Endpoint {
         // A Prepare may wait for a lock that is released only by a Commit behind it in the stream.
         let max_pending = handlers.options.in_flight.max(MAX_PENDING);
         let answer = move |call, responder: Responder<Participants>| {
-            // The participant may have followed a restored cluster since the lost one opened this stream.
+            // The participant may have adopted the identity of a restored cluster since the lost cluster opened this stream.
             if handlers.identity.known() != checked_as
                 && let Err(refusal) = endpoint.check_identity(&metadata)
             {

@@ -20,12 +20,12 @@ use crate::{Bytes, JoinError, Participant, TransactionId};
 
 /// Tower layer that lets the methods of a gRPC service take part in interactive transactions.
 ///
-/// It reads the transaction's context from the metadata of a call, and puts an [`Enlistment`] into the request. The reply's metadata, also
-/// that of an error, reports the state of the branch. A call without a context passes unchanged. If the context is malformed, expired or
-/// from another cluster, the layer counts the call and refuses it before the method runs.
+/// It reads the transaction's context from the metadata of a call, and puts an [`Enlistment`] into the request. The reply's metadata
+/// reports the state of the branch, even if the reply is an error. A call without a context passes unchanged. If the context is malformed,
+/// expired or from another cluster, the layer counts the call and refuses it before the method runs.
 ///
-/// A method must not pass its request's metadata to another service: the client would not learn that this service has joined, and would
-/// commit without it.
+/// A method must not pass its request's metadata to another service: the client would not learn that the other service has joined, and
+/// would commit without it.
 ///
 /// ```
 /// use unanimo_participant::{Bytes, Enlistment, JoinLayer, Participant};
@@ -125,10 +125,11 @@ where
     }
 }
 
-/// Adds a report to a reply, which may have one of an inner layer, or of a service to which the method has forwarded the call.
+/// Adds a branch report to a reply. The reply may already carry a report from an inner layer, or from a service to which the method has
+/// forwarded the call.
 ///
 /// Keeps each readable report of work in this transaction, because the client would otherwise commit without that participant. If two
-/// remain, the client aborts.
+/// reports remain, the client aborts.
 fn add_report(headers: &mut HeaderMap, mut own: BranchReport) {
     let parse = |value: &HeaderValue| BranchReport::from_wire(value.to_str().ok()?).ok();
     let mut reports = Vec::new();
@@ -191,7 +192,7 @@ struct JoinProgress {
     state: BranchState,
     /// Number of running operations. A dropped operation stays counted, because its result is unknown.
     in_flight: usize,
-    /// True once the reply is complete, so that it cannot report any further operation.
+    /// True once the reply is complete and cannot report any further operation.
     closed: bool,
 }
 
@@ -290,8 +291,8 @@ impl Enlistment {
     /// remaining time.
     fn hold_ms(&self) -> Option<u32> {
         let longest = self.call.participant.max_hold_time();
-        let is_cut = self.call.context.remaining > longest && self.lock().state == BranchState::Joined;
-        is_cut.then(|| whole_milliseconds(longest))
+        let is_capped = self.call.context.remaining > longest && self.lock().state == BranchState::Joined;
+        is_capped.then(|| whole_milliseconds(longest))
     }
 
     /// Refuses further operations, and reports the state of the branch.

@@ -170,7 +170,10 @@ impl Participant {
         // Set before the first request. Nothing else has the reporter yet, so the future is ready
         // immediately.
         let reported = set_status(&reporter, &now).now_or_never();
-        assert!(reported.is_some(), "the health reporter is not shared yet");
+        assert!(
+            reported.is_some(),
+            "setting the initial health status must not block"
+        );
         let reporting = report(Arc::clone(self.lifecycle()), reporter);
         spawn_watched(self.lifecycle(), reporting);
         HealthServer::new(service)
@@ -195,8 +198,8 @@ impl Participant {
     async fn stop_and_linger(&self, calls: TaskTracker) {
         self.shutdown().await;
         calls.close();
-        // Methods that run longer, such as streams that their callers keep open, are not waited for.
-        let _ = timeout(self.shutdown_patience(), calls.wait()).await;
+        // The wait has a timeout, because a method may never end, such as a stream that its caller keeps open.
+        let _ = timeout(self.shutdown_timeout(), calls.wait()).await;
         tokio::time::sleep(CLOSE_GRACE_PERIOD).await;
     }
 }
@@ -214,7 +217,6 @@ impl<S> Layer<S> for CallCounter {
     }
 }
 
-/// A service whose running calls are counted.
 #[derive(Clone)]
 struct CountedService<S> {
     inner: S,

@@ -102,8 +102,8 @@ impl BranchTable {
         self.table.apply(batch)
     }
 
-    /// The position from which a start reads the journal, if there is one. An unreadable one counts as none:
-    /// the journal has everything.
+    /// The position from which a start reads the journal, if one is stored. An unreadable bookmark counts as absent, because a full replay
+    /// is always correct.
     pub(crate) fn bookmark(&self) -> Result<Option<Bookmark>, TableError> {
         let bookmark = self.table.get(BOOKMARK)?;
         Ok(bookmark.and_then(|value| decode_bookmark(&value).ok()))
@@ -117,7 +117,7 @@ impl BranchTable {
     }
 
     /// Drops a batch of branches below the watermark, beginning at the key `from`. Returns the key at which
-    /// the next batch begins; none if none is left.
+    /// the next batch begins, or None if no branch is left to drop.
     pub(crate) fn drop_below(
         &self,
         below: TransactionId,
@@ -152,7 +152,6 @@ impl BranchTable {
         self.table.apply(batch)
     }
 
-    /// Removes the record of a failure.
     pub(crate) fn remove_failure(&self, transaction: TransactionId) -> Result<(), TableError> {
         let mut batch = Batch::new();
         batch.remove([FAILURE, &key(transaction)].concat());

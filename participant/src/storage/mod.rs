@@ -1,4 +1,4 @@
-//! Durable state: the journal, which has everything, and the branch table, an index of finished branches that replay can
+//! Durable state: the journal, which is the source of truth, and the branch table, an index of finished branches that replay can
 //! rebuild.
 
 mod branch_table;

@@ -24,8 +24,8 @@ const RECORDS_PER_FLUSH: usize = 1024;
 /// Replays the journal into the state for recovery: prepared branches in memory, and every finished branch in the branch table.
 ///
 /// The table may have lost everything since its last checkpoint, or all its data. It names the last record that it covers, and replay
-/// writes the later ones into it again. Of the records that precede the bookmark, replay reads only the Prepared records of branches that
-/// were in doubt.
+/// reapplies the later records to the table. Of the records that precede the bookmark, replay reads only the Prepared records of branches
+/// that were in doubt.
 pub(crate) struct Replay<'a> {
     cluster: &'a ClusterId,
     name: &'a ParticipantId,

@@ -21,7 +21,7 @@ use crate::{ParticipantOptions, StartError, StopReason, TransactionId};
 /// follows.
 const TOMBSTONES_PER_SYNC: usize = 256;
 
-/// The durable state of a participant: the journal, which has everything, and the branch table, which finds a
+/// The durable state of a participant: the journal, which is the source of truth, and the branch table, which finds a
 /// finished branch quickly.
 pub(crate) struct Store {
     journal: Journal,
@@ -84,8 +84,7 @@ impl Store {
         Ok((store, writer, replayed))
     }
 
-    /// Records the start, the first record of every generation (R11). Nothing may be sent before it is
-    /// durable.
+    /// Records the start, the first record of every generation (R11). Nothing may be sent before that record is durable.
     pub(crate) async fn record_start(
         &self,
         options: &ParticipantOptions,
@@ -225,7 +224,7 @@ impl Store {
 
     /// Moves a batch of finished branches whose records are durable into the table, and returns them. Blocks.
     pub(crate) fn flush_finished(&self) -> Result<Vec<TransactionId>, StopReason> {
-        let _turn = self.flushing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _guard = self.flushing.lock().unwrap_or_else(PoisonError::into_inner);
         let durable = self.journal.durable();
         let (finished, checkpoint) = self.lock().take_batch(durable, self.checkpoint_after);
         let Some(last) = finished.last() else {
@@ -364,7 +363,7 @@ impl Store {
     /// Moves everything into the table and checkpoints it, after the writer has ended. Blocks.
     pub(crate) fn flush_and_checkpoint(&self) -> Result<(), StopReason> {
         while !self.flush_finished()?.is_empty() {}
-        let _turn = self.flushing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _guard = self.flushing.lock().unwrap_or_else(PoisonError::into_inner);
         let written = self.put_bookmark().and_then(|()| self.table.checkpoint());
         written.map_err(StopReason::storage)
     }
@@ -505,6 +504,9 @@ mod tests {
             most.0 <= window + 3 && most.1 <= 24 && most.2 == 0 && most.3 <= MAX_EXTENTS,
             "rows, files, promises, extents: {most:?}"
         );
-        assert!(most.0 >= window && most.1 >= 8, "nothing was kept: {most:?}");
+        assert!(
+            most.0 >= window && most.1 >= 8,
+            "too few rows or files retained: {most:?}"
+        );
     }
 }

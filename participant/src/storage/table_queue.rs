@@ -69,7 +69,7 @@ impl TableQueue {
 
     /// The first record that is needed once everything below the durable watermark is closed.
     pub(crate) fn first_needed(&mut self, below: TransactionId) -> Option<Position> {
-        // Branches that await the table are not stored elsewhere yet.
+        // Retains the records of branches that await the table, because the journal has their only durable copy.
         let waiting = self
             .finished
             .front()

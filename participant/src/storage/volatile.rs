@@ -35,11 +35,13 @@ impl Disk for VolatileDisk {
     }
 
     fn create(&self, name: &str) -> io::Result<Arc<dyn DiskFile>> {
-        let file = Arc::new(VolatileFile::default());
-        match self.files().insert(name.to_owned(), Arc::clone(&file)) {
-            None => Ok(file),
-            Some(_) => Err(io::ErrorKind::AlreadyExists.into()),
+        let mut files = self.files();
+        if files.contains_key(name) {
+            return Err(io::ErrorKind::AlreadyExists.into());
         }
+        let file = Arc::new(VolatileFile::default());
+        files.insert(name.to_owned(), Arc::clone(&file));
+        Ok(file)
     }
 
     fn open(&self, name: &str) -> io::Result<Arc<dyn DiskFile>> {
@@ -134,5 +136,19 @@ impl Table for RecentEnds {
 
     fn checkpoint(&self) -> Result<(), TableError> {
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refused_create_keeps_the_existing_file() {
+        let disk = VolatileDisk::default();
+        disk.create("file").unwrap().write_at(b"abc", 0).unwrap();
+        let refused = disk.create("file").map(drop).unwrap_err();
+        assert_eq!(refused.kind(), io::ErrorKind::AlreadyExists);
+        assert_eq!(disk.open("file").unwrap().length().unwrap(), 3);
     }
 }

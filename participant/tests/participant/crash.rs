@@ -59,7 +59,11 @@ async fn run(peer: Peer, history: SharedHistory, tx: TransactionId, plan: Plan) 
     let vote = peer.prepare(tx, operation).await.ok()?;
     match vote.vote {
         Vote::Yes => {
-            assert_ne!(plan, Plan::AbortFirst, "{tx} was acknowledged as aborted");
+            assert_ne!(
+                plan,
+                Plan::AbortFirst,
+                "{tx} voted Yes after acknowledging its Abort"
+            );
             assert_ne!(plan, Plan::No, "{tx}");
             let known = history
                 .lock()
@@ -136,7 +140,7 @@ async fn start(world: &World) -> Option<Participant> {
 
 /// Checks the state after the restart.
 async fn check(world: &World, history: &History, context: &str) {
-    let participant = start(world).await.expect("the participant restarts");
+    let participant = start(world).await.expect("the participant failed to restart");
     let peer = Peer::new(&participant);
     let recorder = &world.recorder;
     // The holds are checked first, because they are restored before any message is answered.
@@ -147,12 +151,16 @@ async fn check(world: &World, history: &History, context: &str) {
         let committed = recorder.applied(*tx) == 1;
         assert!(
             held || (commit_sent && committed) || abort_sent,
-            "{context}: the Yes of {tx} was received, and its prepare is lost"
+            "{context}: {tx} voted Yes, but lost its holds"
         );
         assert!(participant.generation() > witness.generation, "{context}");
     }
     for tx in &history.commit_acknowledged {
-        assert_eq!(recorder.applied(*tx), 1, "{context}: {tx} was acknowledged");
+        assert_eq!(
+            recorder.applied(*tx),
+            1,
+            "{context}: the commit of {tx} was acknowledged, but is not applied"
+        );
         assert!(
             !recorder.holds().contains(tx),
             "{context}: {tx} is held after its end"

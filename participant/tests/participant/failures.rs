@@ -193,7 +193,7 @@ async fn a_failed_branch_table_stops_the_participant() {
     let (participant, peer) = world.start().await;
     world.table.fail_next_apply();
     peer.yes(transaction(1)).await;
-    // The commit may be acknowledged: the journal has it.
+    // Either result is valid: the journal has the commit, so the participant may acknowledge it before it stops.
     let _ = peer.commit(transaction(1)).await;
     assert!(matches!(
         participant.stopped().await,
@@ -307,7 +307,7 @@ async fn a_branch_table_that_panics_stops_the_participant() {
     peer.yes(transaction(1)).await;
     peer.yes(transaction(2)).await;
     panics.store(true, Ordering::SeqCst);
-    // The commit may be acknowledged, because the journal has it.
+    // Either result is valid: the journal has the commit, so the participant may acknowledge it before it stops.
     let _ = peer.commit(transaction(2)).await;
     assert_stops_and_recovers(&world, participant, peer, transaction(1)).await;
 }
@@ -341,7 +341,7 @@ async fn a_shutdown_lets_running_calls_finish_and_answers_waiting_callers() {
         let participant = participant.clone();
         async move { participant.shutdown().await }
     });
-    // The sleep lets all tasks and timers run that do not wait for the calls.
+    // The sleep lets the shutdown proceed until only the running calls block it.
     tokio::time::sleep(Duration::from_millis(30)).await;
     assert!(!stopping.is_finished());
     let status = peer.prepare(transaction(3), "yes").await.unwrap_err();
@@ -487,7 +487,7 @@ async fn a_participant_follows_a_restored_cluster_at_its_first_call() {
             trace: None,
         };
         stream
-            .call(call, |_| async { unreachable!("a participant has streams") })
+            .call(call, |_| async { unreachable!("unexpected unary fallback") })
             .await
     };
     prepare_as_lost(promised).await.unwrap();
@@ -521,7 +521,7 @@ async fn a_participant_stops_when_all_coordinators_are_foreign_but_not_for_one()
             foreign.refuse_registration(Some(ErrorReason::WrongCluster));
         }
         if foreign_nodes == 1 {
-            // Otherwise the participant may register before it has called the node of the other cluster.
+            // Delays the registration until the participant has also called the node of the foreign cluster.
             other.refuse_registration(Some(ErrorReason::NoLeader));
         }
         let mut options = world.options();

@@ -180,7 +180,7 @@ async fn a_forgotten_transaction_that_the_resource_manager_holds_is_not_rolled_b
     assert_eq!(
         world.coordinator.registrations().len(),
         registrations,
-        "no reply reports it as prepared"
+        "the participant registered although its start failed"
     );
 }
 
@@ -204,7 +204,7 @@ async fn a_watermark_far_ahead_of_the_clock_closes_nothing() {
     peer.yes(transaction(2)).await;
     peer.commit(transaction(2)).await.unwrap();
 
-    // Clocks may be a day apart.
+    // A watermark one day ahead is within the tolerated clock skew.
     forged.watermark = at(now.after(day));
     peer.abort_wire(forged).await.unwrap();
     assert_eq!(participant.statistics().watermarks_ignored, 2);

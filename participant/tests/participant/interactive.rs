@@ -238,7 +238,7 @@ async fn a_call_without_an_answer_dooms_the_transaction() {
     let tx = begin(&world).await;
     let mut channel = tx.channel(silent);
     let dropped = channel.ready().await.unwrap().call(Request::new(""));
-    assert_eq!(tx.doom(), None, "the call is still running");
+    assert_eq!(tx.doom(), None, "a running call must not doom the transaction");
     drop(dropped);
     assert!(matches!(tx.doom(), Some(Doom::Unanswered { .. })));
     // A service that does not take part.

@@ -273,7 +273,7 @@ async fn a_join_with_a_future_id_is_refused_without_state() {
     }
     assert_eq!(participant.statistics().in_flight, 0);
     assert_eq!(participant.statistics().bad_contexts, far.len() as u64);
-    // Clocks may be a day apart.
+    // An id one day ahead is within the tolerated clock skew.
     let tx = at(world.clock.now().after(day));
     join(&world, &participant, tx, "yes near").await.unwrap();
     assert_eq!(vote(&peer, tx).await, Vote::Yes);

@@ -125,7 +125,7 @@ async fn a_read_only_vote_is_remembered_until_its_deadline() {
     // The branch with the latest deadline outlives many later branches, so a new leader that repeats the Prepare gets the same vote.
     let again = peer.prepare_again(transaction(1)).await.unwrap().vote;
     assert_eq!(again, Vote::ReadOnly);
-    // Some time after its deadline the next branch evicts it.
+    // Some time after the first branch's deadline, the next read-only vote evicts that branch.
     world.clock.advance(Duration::from_secs(3600 + 11));
     peer.prepare(transaction(10), "read").await.unwrap();
     let again = peer.prepare_again(transaction(1)).await.unwrap().vote;
@@ -344,7 +344,7 @@ async fn callers_on_a_stream_get_errors_for_a_slow_vote_and_for_a_stopping_parti
             message: ParticipantMessage::Prepare(Box::new(message.clone())),
             trace: None,
         };
-        let unary = |_| async { unreachable!("a participant has streams") };
+        let unary = |_| async { unreachable!("unexpected unary fallback") };
         let asked = tokio::time::timeout(Duration::from_secs(60), stream.call(call, unary)).await;
         asked.unwrap().unwrap_err()
     };

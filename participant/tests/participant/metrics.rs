@@ -85,7 +85,7 @@ async fn calls_on_a_stream_are_answered_and_counted_like_unary_calls() {
     let stream = peer.stream();
     let cluster: ClusterId = "test".parse().unwrap();
     let ask = async |message: ParticipantMessage| {
-        let unary = |_| async { unreachable!("a participant has streams") };
+        let unary = |_| async { unreachable!("unexpected unary fallback") };
         let call = || ParticipantCall {
             cluster: cluster.clone(),
             message: message.clone(),

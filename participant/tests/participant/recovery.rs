@@ -53,7 +53,8 @@ async fn a_restart_keeps_promises_and_outcomes() {
         (late.vote, late.promise),
         (Vote::Yes, Some(PromiseState::Committed))
     );
-    // The participant has forgotten the position of the Prepared record, so it reports a position between that one and the registered one.
+    // The participant has forgotten the position of the Prepared record, so it reports a position between that record and its latest
+    // registration.
     let registered = world.coordinator.registrations().pop().unwrap().position;
     let position = late.witness.unwrap().position;
     assert!(position >= promise.position && position.0 <= registered);
@@ -100,7 +101,7 @@ async fn a_resource_manager_that_keeps_promises_without_listing_them_is_warned_o
         let participant = started.unwrap();
         eventually("registered", || participant.statistics().registered).await;
         let peer = Peer::new(&participant);
-        // With a redo the journal keeps the promise.
+        // A Yes with a non-empty redo causes no warning, because the journal keeps that promise.
         peer.yes(transaction(1)).await;
         assert_eq!(log.count("ResourceManager::prepared"), 0);
         for tx in [transaction(2), transaction(3)] {
@@ -179,7 +180,10 @@ async fn a_recovery_continues_when_its_caller_is_cancelled() {
     assert!(participant.recover().now_or_never().is_none());
     let mut again = Box::pin(participant.recover());
     let too_early = futures::poll!(&mut again);
-    assert!(too_early.is_pending(), "nothing is restored: {too_early:?}");
+    assert!(
+        too_early.is_pending(),
+        "recovery ended before the holds were restored: {too_early:?}"
+    );
     eventually("restoring", || {
         world.recorder.count(Call::Restore, transaction(1)) == 1
     })
@@ -312,7 +316,7 @@ async fn the_data_of_another_participant_or_cluster_is_refused_with_both_names()
     let error = world.try_start(options).await.err().unwrap().to_string();
     assert!(error.contains("test") && error.contains("elsewhere"), "{error}");
     world.crash(0);
-    // The attempts have written nothing.
+    // The refused starts have written nothing, so this start is the second generation.
     let (participant, _) = world.start().await;
     assert_eq!(participant.generation().starts(), 2);
 }

@@ -48,7 +48,7 @@ async fn serve(
             coordinators,
             folder,
         );
-        // No coordinator sends decisions to branches that are left in doubt.
+        // A short shutdown timeout, because no coordinator here sends decisions to branches that are left in doubt.
         options.shutdown_patience = Duration::from_millis(200);
         // The disk may stall for longer than the default.
         options.acknowledge_within = Duration::from_secs(60);
@@ -130,7 +130,7 @@ async fn a_cancelled_start_releases_the_data_folder() {
     // The database is down, and the caller cancels the start.
     recorder.hold(Call::Restore);
     tokio::select! {
-        _ = serve(folder.path(), &coordinator, &recorder) => panic!("it started without its holds"),
+        _ = serve(folder.path(), &coordinator, &recorder) => panic!("the participant started without its holds"),
         () = eventually("restoring", || recorder.count(Call::Restore, transaction(1)) == 1) => {}
     }
     recorder.release(Call::Restore);

@@ -305,6 +305,29 @@ async fn processes_follow_a_restored_cluster_at_its_first_call() {
 }
 
 #[tokio::test]
+async fn a_restored_cluster_that_calls_just_before_a_heartbeat_is_adopted() {
+    let coordinator = FakeCoordinator::start();
+    let [lost, restored] = [1, 2].map(ClusterIdentity::from_u128);
+    coordinator.set_identity(lost);
+    let journal = Journal::new();
+    let (_participant, peer) = start(&coordinator, journal.clone()).await;
+    coordinator.set_identity(restored);
+
+    tokio::time::pause();
+    let heartbeats = || journal.heartbeats.load(Ordering::Relaxed);
+    let before = heartbeats();
+    eventually("a heartbeat", || heartbeats() > before).await;
+    // The next heartbeat is due during the backoff that follows the call.
+    tokio::time::advance(Duration::from_millis(985)).await;
+    let refused = peer.commit_with_identity(restored, transaction(1)).await;
+    assert_eq!(reason(&refused.unwrap_err()), Some(ErrorReason::WrongCluster));
+    tokio::time::resume();
+
+    let is_adopted = || journal.state.lock().unwrap().identity == Some(restored);
+    eventually("the restored cluster is adopted", is_adopted).await;
+}
+
+#[tokio::test]
 async fn a_restored_cluster_learns_decisions_that_another_process_applied() {
     let coordinator = FakeCoordinator::start();
     let [lost, restored] = [1, 2].map(ClusterIdentity::from_u128);
@@ -470,7 +493,10 @@ async fn a_late_commit_of_a_closed_transaction_is_acknowledged() {
 #[tokio::test]
 async fn a_missing_promise_of_a_closed_transaction_is_reported_as_possibly_committed() {
     let (forgotten, below) = (transaction(2), transaction(3));
-    for unreadable in [None, Some(forgotten)] {
+    for (unreadable, premise) in [
+        (None, "; the transaction is closed"),
+        (Some(forgotten), "; if the transaction is closed"),
+    ] {
         let coordinator = FakeCoordinator::start();
         let journal = Journal {
             unreadable,
@@ -483,27 +509,26 @@ async fn a_missing_promise_of_a_closed_transaction_is_reported_as_possibly_commi
         peer.commit(forgotten).await.unwrap_err();
         let error = &process.stuck_branches()[0].error;
         assert!(error.contains("another process may have committed it"), "{error}");
+        assert!(error.contains(premise), "{error}");
     }
 }
 
-/// A lookup that finds a record does not report the watermark.
+/// The heartbeat has to report the watermark, because a lookup that finds a record does not.
 #[tokio::test]
 async fn a_heartbeat_updates_the_watermark() {
     let coordinator = FakeCoordinator::start();
     let journal = Journal::new();
     let (process, peer) = start(&coordinator, journal.clone()).await;
-    let (lost, below) = (transaction(2), transaction(3));
-    assert_eq!(peer.prepare(lost, "x").await.unwrap().vote, Vote::Yes);
-    let Lookup::Promised { witness, record } = journal.find(lost).await.unwrap() else {
-        panic!("the Yes has no record");
-    };
-    let unprepared = Lookup::Unprepared { witness, record };
-    journal.promises.lock().unwrap().insert(lost, unprepared);
+    let (lost, below) = (lose_promise(&journal, &peer).await, transaction(3));
     journal.state.lock().unwrap().closed = Some(below);
     let heartbeats = || journal.heartbeats.load(Ordering::Relaxed);
     let before = heartbeats();
     eventually("the watermark is read", || heartbeats() > before + 1).await;
-    peer.commit(lost).await.unwrap_err();
+    // The cached watermark suffices, so a stalled lookup does not delay the answer.
+    let (_stalled, gate) = oneshot::channel();
+    *journal.lookup_gate.lock().unwrap() = Some(gate);
+    let refused = peer.commit(lost).await.unwrap_err();
+    assert_eq!(reason(&refused), Some(ErrorReason::BadState), "{refused}");
     let error = &process.stuck_branches()[0].error;
     assert!(error.contains("another process may have committed it"), "{error}");
 }
@@ -551,7 +576,7 @@ async fn a_commit_is_acknowledged_in_the_generation_of_its_sync() {
     assert_eq!(*journal.commits.lock().unwrap(), [1, 2].map(Generation));
 }
 
-/// Like the commit of this process, that of another process may be missing on a promoted standby.
+/// A promoted standby may lack another process's commit, just as it may lack this process's.
 #[tokio::test]
 async fn a_commit_of_another_process_is_looked_up_again_if_the_server_changes_before_its_sync() {
     let coordinator = FakeCoordinator::start();
@@ -577,7 +602,7 @@ async fn a_commit_of_another_process_is_looked_up_again_if_the_server_changes_be
     assert_eq!(journal.commits.lock().unwrap().last(), Some(&Generation(2)));
 }
 
-/// The coordinator retries a slow Prepare at another process, and the Commit may overtake it there.
+/// The coordinator retries a slow Prepare at another process, and the Commit may overtake the retry there.
 #[tokio::test]
 async fn a_commit_waits_for_a_retried_prepare() {
     let coordinator = FakeCoordinator::start();

@@ -65,7 +65,7 @@ async fn damage_in_an_unneeded_part_raises_an_alarm_and_does_not_block_a_start()
     participant.shutdown().await;
     world.crash(0);
 
-    // Without the table the record is needed.
+    // Without the branch table, replay needs the damaged record, so the start fails.
     world.table = MemoryTable::new();
     let error = world.try_start(options(&world)).await.err().unwrap();
     assert!(
@@ -100,7 +100,7 @@ async fn a_missing_bookmark_causes_one_full_replay() {
     assert_eq!(participant.statistics().recovered_in_doubt, 2);
     participant.shutdown().await;
     world.crash(0);
-    // The first start has stored a bookmark.
+    // The previous start has stored a new bookmark, so the next start skips the damaged record.
     damage(&world, 5);
     let (_participant, peer) = world.start_with(options(&world)).await;
     check_all_branches(&world, &peer).await;

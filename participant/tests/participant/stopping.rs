@@ -62,7 +62,7 @@ impl Coordinator {
             message: message.clone(),
             trace: None,
         };
-        let unary = |_| async { unreachable!("a participant has streams") };
+        let unary = |_| async { unreachable!("unexpected unary fallback") };
         let answer: ParticipantAnswer = timeout(TIMEOUT, self.0.call(call, unary)).await.unwrap()?;
         Ok(answer.reply)
     }
@@ -166,7 +166,6 @@ async fn a_drain_ends_when_its_last_branch_is_set_aside() {
     timeout(TIMEOUT, draining).await.expect("the drain did not end");
 }
 
-/// A service whose method is slow.
 struct SlowService {
     called: tokio::sync::mpsc::UnboundedSender<()>,
 }

@@ -92,7 +92,7 @@ async fn a_manually_settled_commit_is_acknowledged() {
     peer.yes(transaction(2)).await;
     assert!(
         participant.settle_branch(transaction(1)).await.is_err(),
-        "the branch is in doubt"
+        "settling a branch in doubt must fail"
     );
     world
         .recorder
@@ -214,7 +214,7 @@ async fn settling_ends_a_promise_that_the_resource_manager_still_lists() {
         participant.shutdown().await;
         world.crash(0);
 
-        // A start refuses a committed transaction that is still listed, and aborts any other again.
+        // If the transaction were still listed, the start would fail after a Commit, and call `abort` again after an Abort.
         let (_participant, peer) = world.start().await;
         peer.yes(transaction(2)).await;
         assert_eq!(world.recorder.count(call, tx), 1, "{call:?}");
@@ -465,12 +465,12 @@ async fn a_branch_without_its_holds_is_aborted_when_they_are_restored() {
     assert_eq!(log.count("a branch is set aside"), 1);
     assert!(
         participant.retry_branch(transaction(1)).is_err(),
-        "the branch is in doubt"
+        "retrying a branch in doubt must fail"
     );
     assert_eq!(
         log.count("then run `unanimo settle`"),
         0,
-        "the log advises a retry, which is refused"
+        "the log advises `unanimo settle` for a branch in doubt"
     );
     let status = peer.abort(transaction(1)).await.unwrap_err();
     assert_eq!(reason(&status), Some(ErrorReason::BadState), "{status}");

@@ -22,7 +22,7 @@ use crate::support::{FakeCoordinator, Log, Peer, TestMetrics, World, eventually,
 
 /// Whether the TLS handshake timed out, as may happen on a busy machine.
 fn is_handshake_timeout(error: &Status) -> bool {
-    describe(error).contains("no TLS handshake within")
+    describe(error).contains("TLS handshake timed out after")
 }
 
 fn client(connector: &dyn Connector, address: &str) -> ParticipantClient<Channel> {
@@ -258,7 +258,7 @@ async fn a_participant_in_plain_text_fails_over_to_nodes_that_accept_it() {
     eventually("calls of both nodes", has_been_called).await;
     world.coordinator.refuse_registration(None);
     eventually("registered", || participant.statistics().registered).await;
-    assert_eq!(log.count("do not accept each other"), 1);
+    assert_eq!(log.count("TLS or certificate mismatch"), 1);
 }
 
 #[tokio::test]

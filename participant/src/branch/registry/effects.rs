@@ -152,7 +152,7 @@ impl EffectRunner {
                 }
                 BranchEffect::Ignored(why) => {
                     self.counters.duplicates.increment();
-                    tracing::debug!(transaction = %tx, participant = %self.participant, ?why, "ignored");
+                    tracing::debug!(transaction = %tx, participant = %self.participant, ?why, "branch input ignored");
                 }
             }
         }

@@ -23,7 +23,6 @@ impl InFlightLimit {
         }
     }
 
-    /// Reserves a slot for a new branch.
     pub(super) fn reserve(&self) -> Result<(), Refusal> {
         let limit = self.limit;
         let reserve = |count: usize| (count < limit).then_some(count + 1);

@@ -82,7 +82,6 @@ impl SharedWatermark {
         highest.admit(transaction, input, now, || Watermark::new(durable()))
     }
 
-    /// Subscribes to the watermark.
     pub(super) fn subscribe(&self) -> watch::Receiver<Watermark> {
         self.highest.subscribe()
     }

@@ -320,7 +320,8 @@ impl ResourceCalls {
         }
     }
 
-    /// Makes the earlier commits of one generation durable: see [`shared_commit_witness`]. None if the participant stops.
+    /// Makes earlier commits durable, provided that they began in the returned generation: see [`shared_commit_witness`]. None if the
+    /// participant stops.
     pub(crate) async fn sync_shared(&self, shared: &SharedCalls) -> Option<Witness> {
         self.supervisor
             .retry_until_done("sync", || Box::pin(shared.sync()))

@@ -353,7 +353,7 @@ fn a_start_from_the_bookmark_matches_a_full_replay() {
                     begin(&disk, &table);
                     disk.crash_losing_everything();
                 }
-                let context = format!("number {number}, off at {operation}, crash {seed}");
+                let context = format!("generation {number}, power off at operation {operation}, seed {seed}");
                 match compare(&disk, &table, 2 * seed as usize, &context) {
                     true if has_released(&disk) => usable_after_release += 1,
                     true => usable += 1,

@@ -115,7 +115,6 @@ impl FakeCoordinator {
         self.state.lock().unwrap().refuse_registration = reason;
     }
 
-    /// Sets the identity of its cluster.
     pub(crate) fn set_identity(&self, identity: ClusterIdentity) {
         self.state.lock().unwrap().identity = Some(identity);
     }

@@ -61,9 +61,9 @@ struct State {
     settled: Vec<(TransactionId, Settlement)>,
     /// Ended transactions for which no call may follow.
     forgotten: BTreeSet<TransactionId>,
-    /// The transactions that it lists as prepared.
+    /// The transactions that the recorder lists as prepared.
     listed: Vec<TransactionId>,
-    /// Prepared transactions that it persists itself.
+    /// Prepared transactions that the recorder persists itself.
     kept: BTreeSet<TransactionId>,
     listings: usize,
     /// For each kind of call, how many more times it fails, and how.
@@ -138,7 +138,7 @@ impl Recorder {
         self.lock().failing.insert(call, (times, Failure::Panic));
     }
 
-    /// Makes every call of this kind for this transaction fail, also after a restart.
+    /// Makes every call of this kind for this transaction fail, even after a restart.
     pub(crate) fn fail_always(&self, call: Call, transaction: TransactionId, failure: Failure) {
         self.lock().always_failing.insert((call, transaction), failure);
     }
@@ -178,7 +178,6 @@ impl Recorder {
         self.lock().forgotten.contains(&transaction)
     }
 
-    /// Whether a call for the transaction is running.
     pub(crate) fn is_running(&self, transaction: TransactionId) -> bool {
         self.lock().running.contains(&transaction)
     }

@@ -60,7 +60,7 @@ pub(crate) async fn eventually(what: &str, holds: impl Fn() -> bool) {
     }
 }
 
-/// A clock that stands still until it is moved.
+/// A clock that changes only when the test advances it.
 #[derive(Clone)]
 pub(crate) struct ManualClock {
     unix_ms: Arc<AtomicU64>,
