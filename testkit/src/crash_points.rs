@@ -35,7 +35,7 @@ pub(crate) struct CrashTrigger {
     gate: Mutex<Option<Arc<Gate>>>,
 }
 
-/// Blocks a call at a point until it is opened.
+/// Blocks a call at a point until the kit opens the gate.
 #[derive(Debug)]
 pub(crate) struct Gate {
     point: Point,

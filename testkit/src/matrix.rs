@@ -42,7 +42,7 @@ impl Matrix {
         self.rows.iter().filter(broken).map(|row| row.rule).collect()
     }
 
-    /// The rules without a result under any schedule: the service has no such operation, or no test reached it.
+    /// The rules without a result under any schedule: the service has no such operation, or no run reached the situation under test.
     pub fn not_judged(&self) -> Vec<&'static str> {
         let rows = self.rows.iter().filter(|row| !row.is_judged());
         rows.map(|row| row.rule).collect()
@@ -53,7 +53,7 @@ impl Matrix {
     ///
     /// # Panics
     ///
-    /// With the matrix, if a rule is violated or was never reached.
+    /// If a rule is violated or was never reached. The panic message contains the matrix.
     pub fn assert_all_passed(&self) {
         assert!(self.broken().is_empty(), "rules were broken\n{self}");
         let missed = |row: &Row| !row.is_judged() && row.cells.contains(&Cell::NotReached);

@@ -85,7 +85,7 @@ impl PrepareCalls {
     }
 
     /// Runs `commit`. Once all calls are blocked, suspends them until the commit ends, because their lock timeout would otherwise resolve
-    /// a deadlock with it. Calls that make progress are not suspended: they may briefly hold a mutex that the commit needs.
+    /// a deadlock with the commit. Calls that make progress are not suspended: they may briefly hold a mutex that the commit needs.
     ///
     /// The calls also resume if the commit wakes one of them, because it may have handed over a fair mutex that it needs again.
     pub(crate) async fn suspend_blocked_during<T>(&self, commit: impl Future<Output = T>) -> T {

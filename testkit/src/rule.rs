@@ -114,9 +114,9 @@ impl Rule {
 fn holds_restored<S: Service>(run: &mut Run<S>) -> Result<(), String> {
     let (operation, rival) = (run.operations.operation.clone(), run.operations.rival.clone());
     run.yes(1, &operation, "with fresh data")?;
-    run.no(2, &rival, "its rival is promised, while the operation is held")?;
+    run.no(2, &rival, "`rival` must be refused while `operation` is prepared")?;
     run.abort(1)?;
-    run.yes(3, &rival, "after the abort the rival is free")?;
+    run.yes(3, &rival, "`rival` must succeed after the abort")?;
     run.abort(3)
 }
 
@@ -137,7 +137,7 @@ fn abort_leaves_nothing<S: Service>(run: &mut Run<S>, expected: &ExpectedEffects
     run.yes(1, &operation, "with fresh data")?;
     run.abort(1)?;
     check_effects(run, &expected.before, "an abort")?;
-    run.yes(2, &rival, "after the abort the rival is free")?;
+    run.yes(2, &rival, "`rival` must succeed after the abort")?;
     run.abort(2)
 }
 
@@ -150,7 +150,7 @@ fn abort_during_call<S: Service>(
     run.abort_during_call(1, &operation, Point::Before(call))?;
     run.abort_during_call(2, &operation, Point::After(call))?;
     check_effects(run, &expected.before, "an abort during the call")?;
-    run.yes(3, &rival, "after the abort the rival is free")?;
+    run.yes(3, &rival, "`rival` must succeed after the abort")?;
     run.abort(3)
 }
 
@@ -158,7 +158,7 @@ fn late_prepare_refused<S: Service>(run: &mut Run<S>, expected: &ExpectedEffects
     let (operation, rival) = (run.operations.operation.clone(), run.operations.rival.clone());
     run.abort(1)?;
     let crashes = run.crashes;
-    let refused = run.no(1, &operation, "after its abort");
+    let refused = run.no(1, &operation, "a Prepare after its Abort must be refused");
     // A crash may lose the tombstone, which is not synced.
     if run.crashes == crashes && crashes == 0 {
         refused?;
@@ -166,7 +166,7 @@ fn late_prepare_refused<S: Service>(run: &mut Run<S>, expected: &ExpectedEffects
         run.abort(1)?;
     }
     check_effects(run, &expected.before, "an abort that overtook its Prepare")?;
-    run.yes(2, &rival, "nothing is held")?;
+    run.yes(2, &rival, "`rival` must succeed after a late Prepare")?;
     run.abort(2)
 }
 
@@ -190,7 +190,8 @@ fn commit_durable<S: Service>(run: &mut Run<S>, expected: &ExpectedEffects) -> R
     run.stop_crashes_after_answers();
     run.commit(1)?;
     let acknowledged = run.effects()?;
-    // Detects a commit that the service has lost in a crash after the participant recorded it; the participant does not repeat it.
+    // Detects a commit that the service has lost in a crash after the participant recorded it; the participant does not retry a recorded
+    // commit.
     if acknowledged == expected.before && !run.has_committed() {
         check_effects(run, &expected.after, "a crash that followed the commit")?;
     }
@@ -202,8 +203,8 @@ fn commit_durable<S: Service>(run: &mut Run<S>, expected: &ExpectedEffects) -> R
 fn isolation<S: Service>(run: &mut Run<S>, expected: &ExpectedEffects) -> Result<(), String> {
     let (operation, rival) = (run.operations.operation.clone(), run.operations.rival.clone());
     run.yes(1, &operation, "with fresh data")?;
-    check_effects(run, &expected.before, "nothing but a Prepare")?;
-    run.no(2, &rival, "its rival is promised, while the operation is held")?;
+    check_effects(run, &expected.before, "a Prepare without a decision")?;
+    run.no(2, &rival, "`rival` must be refused while `operation` is prepared")?;
     run.abort(1)
 }
 
@@ -211,7 +212,7 @@ fn commit_under_contention<S: Service>(run: &mut Run<S>, expected: &ExpectedEffe
     let (operation, rival) = (run.operations.operation.clone(), run.operations.rival.clone());
     run.yes(1, &operation, "with fresh data")?;
     run.commit_contended(1, &rival)?;
-    check_effects(run, &expected.after, "a commit, and aborts of all others")
+    check_effects(run, &expected.after, "a commit and the aborts of its rivals")
 }
 
 fn abort_of_unknown<S: Service>(run: &mut Run<S>, expected: &ExpectedEffects) -> Result<(), String> {
@@ -223,7 +224,7 @@ fn abort_of_unknown<S: Service>(run: &mut Run<S>, expected: &ExpectedEffects) ->
     run.no(
         2,
         &rival,
-        "its rival is promised, after aborts of unknown transactions",
+        "`rival` must still be refused after aborts of unknown transactions",
     )?;
     run.abort(1)
 }

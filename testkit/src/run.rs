@@ -148,8 +148,8 @@ impl<S: Service> Run<S> {
         self.world.storage.crash(self.seed);
     }
 
-    /// Restarts after a failure of the resource manager. Fails unless a power cut explains it, because in production the failure ends the
-    /// service's process.
+    /// Restarts after a failure of the resource manager. Returns an error unless a power cut explains the failure, because in production
+    /// such a failure ends the service's process.
     fn crash_after_failure(&mut self, error: &str) -> Result<(), String> {
         if !self.world.storage.is_off() {
             return Err(format!(
@@ -210,8 +210,9 @@ impl<S: Service> Run<S> {
                     if power_is_off {
                         self.crash();
                     } else {
-                        self.ensure_running()?
-                            .run(tokio::time::sleep(Duration::from_millis(2)));
+                        // The timer has to be created inside the runtime.
+                        let backoff = async { tokio::time::sleep(Duration::from_millis(2)).await };
+                        self.ensure_running()?.run(backoff);
                     }
                 }
             }
@@ -384,7 +385,7 @@ impl<S: Service> Run<S> {
         aborted.map_err(|error| format!("an abort of an unknown transaction fails: {error}"))
     }
 
-    /// Applies the schedule's final messages, which must not change anything.
+    /// Sends the schedule's late duplicates, if any, which must not change the data. Then checks for protocol violations.
     pub(crate) fn finish(&mut self) -> Result<(), String> {
         if self.schedule == Schedule::LateDuplicates {
             let before = self.effects()?;

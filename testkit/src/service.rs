@@ -25,8 +25,8 @@ pub trait Service: Send + Sync + 'static {
     /// The data cannot be opened. The kit retries the start, because a power cut may have caused the error.
     fn open(&self, storage: &Storage) -> impl Future<Output = Result<Self::Manager, OpenError>> + Send;
 
-    /// The durable effects on the data as text: balances, stock, bookings. Holds are not part of it. Equal effects have equal
-    /// texts.
+    /// The durable effects on the data as text: balances, stock, bookings. The text must omit holds, and equal effects must give the same
+    /// text.
     fn effects(&self, manager: &Self::Manager) -> impl Future<Output = String> + Send;
 
     /// The operations for the tests.

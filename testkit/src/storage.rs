@@ -26,7 +26,7 @@ struct Switch {
 #[derive(Debug, Default)]
 struct Power {
     off_at: Option<u64>,
-    /// Whether the table has written back all changes at the power cut.
+    /// Whether all changes made before the power cut become durable.
     writes_out: bool,
     is_off: bool,
     crashed: Option<watch::Sender<bool>>,

@@ -8,7 +8,7 @@ use unanimo_table::MemoryTable;
 use crate::Storage;
 use crate::crash_points::CrashTrigger;
 
-/// The service, its storage and that of its participant.
+/// The service, its storage, and its participant's storage.
 pub(crate) struct World<S> {
     pub(crate) service: S,
     pub(crate) storage: Storage,

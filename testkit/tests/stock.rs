@@ -14,7 +14,7 @@ use unanimo_testkit::{Cell, Matrix, OpenError, Operations, Row, Service, Storage
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum StockFault {
     NoFault,
-    /// No fault, with grouped syncs of commits.
+    /// No fault. Uses group commit.
     NoFaultGroupCommit,
     /// No fault. An order that exceeds the whole stock is refused in `vote` instead of `prepare`.
     NoFaultRefusesInVote,
@@ -34,7 +34,7 @@ enum StockFault {
     MarksFirst,
     /// Acknowledges a commit before it is durable; the next read makes it durable.
     SavesWhenRead,
-    /// Waits for goods on its only connection, which commits need, too.
+    /// An operation that waits for held stock occupies the only connection, which commits also need.
     OneConnection,
     /// Like `OneConnection`, but with so many connections that a single lock timeout unblocks the commit.
     SharedPool,
@@ -45,6 +45,8 @@ enum StockFault {
     NoFaultSlowOperations,
     /// No fault. A slow commit locks a fair mutex twice, and operations queue for it in between.
     NoFaultFairMutex,
+    /// No fault. A commit outlasts the timeout of its message.
+    NoFaultStalledCommit,
     /// `effects` never returns.
     EffectsHang,
 }
@@ -200,6 +202,10 @@ impl ResourceManager for Shop {
                 }
                 None
             }
+            StockFault::NoFaultStalledCommit => {
+                tokio::time::sleep(Duration::from_secs(21)).await;
+                None
+            }
             _ => self.connection().await,
         };
         if self.fault == StockFault::SavesLater {
@@ -256,8 +262,8 @@ impl Service for Stock {
     type Manager = Shop;
 
     async fn open(&self, storage: &Storage) -> Result<Shop, OpenError> {
-        if self.fault.pool().is_some() {
-            // The paused clock skips the lock waits, and makes their order independent of the machine's load.
+        if self.fault.pool().is_some() || self.fault == StockFault::NoFaultStalledCommit {
+            // The paused clock skips the waits, and makes their order independent of the machine's load.
             tokio::time::pause();
         }
         Ok(Shop {
@@ -281,7 +287,7 @@ impl Service for Stock {
         let unsaved: u8 = shop.unsaved.lock().unwrap().values().sum();
         let sold = format!("sold {}", shop.sold().unwrap() + unsaved);
         if shop.fault == StockFault::SavesWhenRead {
-            // The error is ignored: the simulator may cut the power at this write.
+            // The error is ignored: the kit may cut the power at this write.
             drop(shop.table.checkpoint());
         }
         sold
@@ -431,6 +437,16 @@ fn a_pool_deadlock_that_a_lock_timeout_resolves_is_detected() {
 #[test]
 fn a_commit_that_retakes_a_fair_mutex_passes() {
     test(stock(StockFault::NoFaultFairMutex)).assert_all_passed();
+}
+
+#[test]
+fn a_message_that_times_out_is_retried() {
+    // Only the first run stalls, which keeps the test short.
+    let fault = std::cell::Cell::new(StockFault::NoFaultStalledCommit);
+    let fresh = || Stock {
+        fault: fault.replace(StockFault::NoFault),
+    };
+    test(fresh).assert_all_passed();
 }
 
 #[test]
