@@ -26,13 +26,13 @@ impl Driver for Sqlx {
     }
 
     async fn connect(&self, config: &Config, _: bool) -> Result<PgConnection, BoxError> {
-        // sqlx would ignore the setting. A verified certificate authenticates the server, too.
+        // sqlx ignores `channel_binding=require`, so the setting is accepted only if a verified certificate authenticates the server.
         let is_verified = matches!(self.trust, Some(Trust::IssuerAndName(_)));
         if config.get_channel_binding() == ChannelBinding::Require && !is_verified {
             return Err("sqlx does not support channel binding: add sslmode=verify-full, or remove channel_binding=require".into());
         }
-        // The library's own connections ignore the variable, so they would use other tables. The server accepts a setting's name in any
-        // case, and with hyphens.
+        // The library's own connections ignore `PGOPTIONS`, so they would not use the same tables as sqlx. The server accepts a setting's
+        // name in any case, and with hyphens.
         let options = std::env::var("PGOPTIONS").unwrap_or_default();
         if options
             .to_ascii_lowercase()
@@ -96,7 +96,8 @@ impl Driver for Sqlx {
     }
 }
 
-/// The server's error, in the driver's error or by itself: wrappers such as `anyhow` and `#[error(transparent)]` expose only the latter.
+/// Finds the server's error, either bare or inside an `sqlx::Error`. Wrappers such as `anyhow` and `#[error(transparent)]` expose only the
+/// bare error.
 fn database_error<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a (dyn DatabaseError + 'static)> {
     let bare = error.downcast_ref::<Box<dyn DatabaseError>>().map(Box::as_ref);
     bare.or_else(|| error.downcast_ref::<sqlx::Error>()?.as_database_error())

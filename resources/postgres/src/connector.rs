@@ -12,8 +12,8 @@ use crate::connections::target::{ConnectionError, Target, connect_to_any};
 use crate::manager::ConnectError;
 use crate::replication::Replication;
 
-/// Connects like a participant: with the TLS settings of the connection string, the current password, and settings with which the server
-/// ends the transactions of lost clients.
+/// Connects like a participant: with the TLS settings of the connection string, the current password, and keepalive settings that make the
+/// server end the transactions of dead clients.
 #[doc(hidden)]
 pub struct Connector {
     driver: TokioPostgres,

@@ -33,12 +33,12 @@
 //! - **Any process may crash** if the participant has no data folder: the other processes commit or abort its promises.
 //! - **Commits never wait for operations**, because they have separate connections.
 
-/// The examples of this page compile.
+/// Compiles the examples of `docs/postgres.md` as doctests.
 #[cfg(doctest)]
 #[doc = include_str!("../../../docs/postgres.md")]
 struct Page;
 
-/// The readme's examples compile.
+/// Compiles the readme's examples as doctests.
 #[cfg(doctest)]
 #[doc = include_str!("../README.md")]
 struct Readme;

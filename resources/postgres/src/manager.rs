@@ -30,7 +30,7 @@ use crate::options::PostgresOptions;
 use crate::reservation::{Reservation, Reservations};
 use crate::server::Server;
 
-/// Replaces a longer timeout, because `Duration::MAX` overflows an instant.
+/// Upper bound of the operation timeout, because `Duration::MAX` overflows an instant.
 const MAX_OPERATION_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
 
 /// The database cannot be used.
@@ -110,7 +110,8 @@ impl<D: Driver> PostgresManager<D> {
         // Creates the service's driver here, so that an unsupported connection string is reported before the first operation.
         let driver = D::new(trust.as_ref())?;
         let checks_client = target.enable_dead_client_detection(&first).await?;
-        // Not pooled, because it lacks these settings: if this machine failed, its session would stay for hours.
+        // The first connection is not reused, because it lacks dead-client detection: if this machine failed, its session would stay for
+        // hours.
         drop(first);
         let for_operations = target.connect(&driver).await?;
         let operations = Pool::new(driver, target.clone(), options.connections);
@@ -184,7 +185,7 @@ impl<D: Driver> PostgresManager<D> {
         let (sender, mut read) = oneshot::channel();
         let ticket = self.handlers.insert(Box::new(|sql| {
             Box::pin(async move {
-                // Fails if the call was cancelled, which does not matter.
+                // The send fails only if the caller was cancelled and needs no result.
                 let _ = sender.send(queries.run(sql, ()).await?);
                 Ok(Vote::Yes)
             })

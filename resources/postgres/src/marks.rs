@@ -13,7 +13,6 @@ use crate::names::{Incarnation, Names, literal};
 /// The name of the table. The server finds it by the connection's `search_path`.
 pub(crate) const TABLE: &str = "unanimo_marks";
 
-/// Creates the table.
 pub(crate) const CREATE: &str = "create table if not exists unanimo_marks (
     participant text collate \"C\" not null,
     transaction uuid not null,
@@ -95,13 +94,13 @@ pub(crate) fn keep(names: &Names, transaction: TransactionId) -> String {
 }
 
 /// A durability barrier: inserts and deletes a row, so that the commit waits until all earlier commits are on the disk and the synchronous
-/// standbys. The key belongs to this session and to no participant, so the insert waits for no other transaction.
+/// standbys. The key is unique to this SQL transaction, so the insert neither waits for another transaction nor visits dead rows.
 pub(crate) fn barrier() -> String {
-    let session = "lpad(pg_backend_pid()::text, 32, '0')::uuid";
+    let key = "lpad(pg_current_xact_id()::text, 32, '0')::uuid";
     writing(&format!(
         "set transaction isolation level read committed; \
-         insert into {TABLE} select '', {session}, '' where {FORCE_SYNCHRONOUS_COMMIT} is not null; \
-         delete from {TABLE} where participant = '' and transaction = {session}"
+         insert into {TABLE} select '', {key}, '' where {FORCE_SYNCHRONOUS_COMMIT} is not null; \
+         delete from {TABLE} where participant = '' and transaction = {key}"
     ))
 }
 

@@ -1,12 +1,13 @@
 //! Options of the adapter, derived from those of the participant.
 
+use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use unanimo_participant::{ClusterId, ParticipantId, ParticipantOptions};
 
 /// Settings for the database of a participant. Start from [`PostgresOptions::new`] and change fields.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct PostgresOptions {
     /// The connection string, as libpq takes it: `postgres://user:password@host:port/database?sslmode=…`, or
     /// `host=… user=…`. Settings that `tokio-postgres` lacks are refused, such as `sslcert`, `sslkey`, `gssencmode` and
@@ -14,7 +15,8 @@ pub struct PostgresOptions {
     ///
     /// A server on another machine needs a certificate for its host name (`sslmode=verify-full`), from an issuer that the operating
     /// system trusts, or one in the file `sslrootcert`, which is read for each new connection. The other values of `sslmode` have the same
-    /// meaning as in libpq: `require` checks the certificate only if there is an `sslrootcert`.
+    /// meaning as in libpq: `require` checks the certificate only if there is an `sslrootcert`, `verify-ca` needs that file, and
+    /// `sslrootcert=system` needs `verify-full`.
     pub url: String,
     /// The participant's cluster. Prepared transactions name the cluster and the participant, so several participants may share a database.
     pub cluster: ClusterId,
@@ -33,15 +35,15 @@ pub struct PostgresOptions {
     /// writes of several connections. A service with reservations has a second pool of this size, to confirm and cancel reservations.
     /// Default 8.
     pub finishing_connections: usize,
-    /// Lock timeout of an operation's statements. After it the vote is No, and a retry may succeed. Default 500 ms. It should be short,
-    /// because no database detects a deadlock between two services. The server applies it to each wait, and a statement on a hot row
-    /// may wait for many holders in turn.
+    /// Lock timeout of an operation's statements. When it expires, the vote is No, and a retry may succeed. Default 500 ms. The timeout
+    /// should be short, because no database detects a deadlock between two services. The server applies it to each wait, and a statement on
+    /// a hot row may wait for many holders in turn.
     pub lock_timeout: Duration,
     /// Maximum duration of an operation, including the wait for a connection. Default 10 s.
     pub operation_timeout: Duration,
-    /// Idle timeout for the SQL transaction of an interactive transaction. After it the server rolls back, even if the service hangs, or
-    /// has stopped its participant. Default: the participant's [`joined_for_at_most`](ParticipantOptions::joined_for_at_most) plus ten
-    /// seconds.
+    /// Idle timeout for the SQL transaction of an interactive transaction. When it expires, the server rolls back, even if the service
+    /// hangs, or has stopped its participant. Default: the participant's [`joined_for_at_most`](ParticipantOptions::joined_for_at_most)
+    /// plus ten seconds.
     pub idle_timeout: Duration,
     /// The role that prepares and ends all transactions (`SET ROLE`), and owns the objects that operations create. Required if the user
     /// in the connection string may change, because only the role that has prepared a transaction, or a superuser, can end it. Each
@@ -73,5 +75,39 @@ impl PostgresOptions {
             password_file: None,
             sweep_pause: Duration::from_secs(10),
         }
+    }
+}
+
+impl fmt::Debug for PostgresOptions {
+    /// The URL is left out, because it may contain a password.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("PostgresOptions")
+            .field("cluster", &self.cluster)
+            .field("participant", &self.participant)
+            .field("in_flight", &self.in_flight)
+            .field("shares_journal", &self.shares_journal)
+            .field("connections", &self.connections)
+            .field("finishing_connections", &self.finishing_connections)
+            .field("lock_timeout", &self.lock_timeout)
+            .field("operation_timeout", &self.operation_timeout)
+            .field("idle_timeout", &self.idle_timeout)
+            .field("role", &self.role)
+            .field("password_file", &self.password_file)
+            .field("sweep_pause", &self.sweep_pause)
+            .finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn debug_output_omits_the_postgres_password() {
+        let (cluster, name) = ("test".parse().unwrap(), "orders".parse().unwrap());
+        let participant = ParticipantOptions::without_folder(cluster, name, "127.0.0.1:9", ["127.0.0.1:9"]);
+        let options = PostgresOptions::new("postgres://a:secret@db.example/shop", &participant);
+        let text = format!("{options:?}");
+        assert!(text.contains("orders") && !text.contains("secret"), "{text}");
     }
 }

@@ -72,7 +72,7 @@ impl PromiseKind {
         ))
     }
 
-    /// Wraps statements that read marks: see [`marks::reading`]. A reservation keeps no lock on its table.
+    /// Wraps statements that read marks: see [`marks::reading`]. Reservations need no wrapper, because they keep no lock on their table.
     pub(crate) fn reading(self, statements: String) -> String {
         match self {
             Self::Prepared => marks::reading(&statements),

@@ -46,13 +46,12 @@ pub(crate) fn insert(names: &Names, operation: &[u8]) -> String {
     )
 }
 
-/// Adds the hash of the request, and commits.
+/// Adds the hash of the request.
 pub(crate) fn promise(names: &Names, transaction: TransactionId, request: RequestHash) -> String {
     let request = hex::encode(request.as_bytes());
     format!(
-        "update {TABLE} set request = '{request}' where {}; {}",
-        row_condition(names, transaction),
-        commit()
+        "update {TABLE} set request = '{request}' where {}",
+        row_condition(names, transaction)
     )
 }
 
@@ -75,7 +74,7 @@ pub(crate) fn settle(names: &Names, transaction: TransactionId, request: Request
 }
 
 /// Ends a reservation whose decision an operator has applied: turns it into a mark, or deletes it with its record in the shared journal.
-pub(crate) fn end_by_hand(
+pub(crate) fn end_settled(
     names: &Names,
     transaction: TransactionId,
     settlement: Settlement,

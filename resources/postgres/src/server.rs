@@ -143,8 +143,8 @@ impl Server {
     }
 
     /// Waits until all earlier commits and rollbacks are durable. An abort that finds no promise needs this, because an earlier attempt may
-    /// have been interrupted while it waited for the synchronous standbys. A failover would then bring the promise back. Only a
-    /// shared journal recovers from that, because the record returns with the promise.
+    /// have been interrupted while it waited for the synchronous standbys. A failover would then bring the promise back. Only a shared
+    /// journal recovers from that, because the promise's record reappears with it.
     pub(crate) async fn flush(&self) -> Result<(), ResourceError> {
         self.rows(&marks::barrier()).await.map(drop)
     }
@@ -284,8 +284,8 @@ impl Server {
         Ok(queried)
     }
 
-    /// Runs a statement that leaves no transaction open. Fails on a read-only server, and closes the connection, because only a new one can
-    /// reach the primary. The data of such a server may be stale, and a standby lists no prepared transactions at all.
+    /// Runs a statement that leaves no transaction open. Fails on a read-only server, and closes the connection, because only a new
+    /// connection can reach the primary. The data of a read-only server may be stale, and a standby lists no prepared transactions at all.
     async fn execute_on(pool: &Pool<TokioPostgres>, sql: &str) -> Result<QueryResult, ResourceError> {
         let lease = Self::take(pool).await?;
         // Unlike a query, `show` takes no snapshot, so the statement can still set its isolation level.

@@ -1,4 +1,4 @@
-//! A `COPY` that the service leaves unfinished. sqlx then gives its reply to the next statement.
+//! A `COPY` that the service leaves unfinished. sqlx then gives the `COPY`'s reply to the next statement.
 
 use futures::FutureExt as _;
 use unanimo_participant::{Preparation, ResourceError, ResourceManager};

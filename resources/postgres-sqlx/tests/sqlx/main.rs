@@ -4,9 +4,13 @@
 
 use unanimo_postgres_sqlx as adapter;
 
+#[path = "../../../postgres/tests/postgres/absent_standby.rs"]
+mod absent_standby;
 // The test harness starts tests in alphabetical order, so the module with the slowest tests is named to sort first.
 #[path = "../../../postgres/tests/postgres/all_rules.rs"]
 mod all_rules;
+#[path = "../../../postgres/tests/postgres/cancelled_waits.rs"]
+mod cancelled_waits;
 #[path = "../../../postgres/tests/postgres/cluster.rs"]
 mod cluster;
 mod copy;
@@ -27,6 +31,7 @@ mod pooler;
 #[path = "../../../postgres/tests/postgres/reservations.rs"]
 mod reservations;
 mod savepoints;
+mod standby_barrier;
 #[path = "../../../postgres/tests/postgres/support.rs"]
 mod support;
 #[path = "../../../postgres/tests/postgres/tls.rs"]

@@ -144,7 +144,6 @@ impl<D: Driver> Branches<D> {
         found.map(|(transaction, _)| *transaction)
     }
 
-    /// All interrupted branches.
     pub(crate) fn all_interrupted(&self) -> Vec<TransactionId> {
         self.filter(|branch| matches!(branch, Branch::Interrupted(_) | Branch::Aborting(_)))
     }

@@ -6,3 +6,4 @@ pub(crate) mod operation;
 pub(crate) mod refusal;
 pub(crate) mod session;
 pub(crate) mod settings;
+pub(crate) mod standby_barrier;

@@ -40,7 +40,7 @@ pub(crate) async fn refuse_promise<D: Driver>(
 }
 
 /// Rolls back a branch whose promise record was not written, and closes its connection. The write may have failed because the server is at
-/// its connection limit, and idle connections in the operation pool would keep it there forever.
+/// its connection limit, and idle connections in the operation pool would keep the server at that limit forever.
 pub(crate) async fn refuse_unrecorded<D: Driver>(
     reason: String,
     mut session: Session<D>,

@@ -6,14 +6,15 @@ use unanimo_core::RequestHash;
 use unanimo_participant::{ResourceError, TransactionId};
 
 use super::settings::{Scope, SessionSettings};
+use super::standby_barrier;
 use crate::connections::driver::{Answer, BoxError, Cause, Driver};
 use crate::connections::echo::Echo;
 use crate::connections::failure::{Failure, causes, is_stale};
 use crate::connections::pool::Lease;
 use crate::journal::tables;
 use crate::marks::{self, SETTING};
-use crate::names::{Incarnation, Names, identifier, literal};
-use crate::server::TIMEOUT;
+use crate::names::{Incarnation, identifier, literal};
+use crate::server::{Server, TIMEOUT};
 
 const ENDED: &str = "the operation ended its SQL transaction itself (COMMIT or ROLLBACK; committed changes are not rolled \
                      back), or changed application_name";
@@ -169,11 +170,11 @@ impl<D: Driver> Session<D> {
     }
 
     /// Writes the mark and prepares the transaction. After an error the caller has to roll back.
-    pub(crate) async fn promise(&mut self, names: &Names) -> Result<PromiseResult, Failure> {
+    pub(crate) async fn promise(&mut self, server: &Server) -> Result<PromiseResult, Failure> {
         if !self.has_changes().await? {
             return Ok(PromiseResult::ReadOnly);
         }
-        match self.prepare(names, names.incarnation, None).await? {
+        match self.prepare(server, server.names.incarnation, None).await? {
             PrepareResult::Yes => Ok(PromiseResult::Yes),
             PrepareResult::Duplicate => Err(Failure::Refused(
                 "the transaction is already prepared or committed".to_owned(),
@@ -208,10 +209,11 @@ impl<D: Driver> Session<D> {
     /// data folder.
     pub(crate) async fn prepare(
         &mut self,
-        names: &Names,
+        server: &Server,
         incarnation: Incarnation,
         request: Option<RequestHash>,
     ) -> Result<PrepareResult, Failure> {
+        let names = &server.names;
         let prepared = names.prepared(self.transaction, incarnation);
         // After a failed statement, and outside of a transaction, `PREPARE TRANSACTION` reports success but prepares nothing. The mark
         // detects both cases, because its insert fails.
@@ -228,10 +230,18 @@ impl<D: Driver> Session<D> {
         }
         let mark = marks::INSERT.with::<D>(&mut self.lease, &parameters).await;
         let mark = mark.map_err(explain_error::<D>)?;
+        let probe =
+            standby_barrier::probe::<D>().map_or_else(String::new, |probe| format!("; select {probe}"));
         // Sent together, because a separate reply to the mark would wake this process unnecessarily while the server waits for the disk.
-        let all = format!("{reset}; {mark}; prepare transaction {}", literal(&prepared));
+        let all = format!(
+            "{reset}; {mark}{probe}; prepare transaction {}",
+            literal(&prepared)
+        );
         match D::run(&mut self.lease.connection, &all).await {
-            Ok(_) => Ok(PrepareResult::Yes),
+            Ok(mut reply) => {
+                standby_barrier::wait(server, reply.pop()).await?;
+                Ok(PrepareResult::Yes)
+            }
             Err(error) if was_prepared_before::<D>(&error) => Ok(PrepareResult::Duplicate),
             Err(error) => Err(explain_commit_error::<D>(error)),
         }
@@ -271,7 +281,7 @@ impl<D: Driver> Session<D> {
     }
 
     async fn try_rollback(&mut self) -> Result<(), BoxError> {
-        // Outside of a transaction `rollback` is only a warning.
+        // Safe to retry: outside of a transaction `rollback` only causes a warning.
         let reply = D::run(
             &mut self.lease.connection,
             &format!("rollback; {}", ROLLED_BACK.query()),
@@ -297,7 +307,7 @@ impl<D: Driver> Session<D> {
     }
 }
 
-/// Whether the server has refused [`tables::LOCK`].
+/// Whether [`tables::LOCK`] has failed because another SQL transaction holds the branch's lock.
 fn is_held<D: Driver>(error: &BoxError) -> bool {
     let Some(Cause::Server { code, .. }) = D::cause(&**error) else {
         return false;
@@ -337,7 +347,7 @@ pub(crate) fn explain_error<D: Driver>(error: BoxError) -> Failure {
 }
 
 /// Like [`explain_error`], for statements that end with `COMMIT` or `PREPARE TRANSACTION`. After a cancellation their outcome is unknown:
-/// the server may report it after the commit, when it logs the statement's duration.
+/// the server may report the cancellation after the commit, when it logs the statement's duration.
 pub(crate) fn explain_commit_error<D: Driver>(error: BoxError) -> Failure {
     match D::cause(&*error) {
         Some(Cause::Server { code, .. }) if code == SqlState::QUERY_CANCELED.code() => {

@@ -49,13 +49,13 @@ pub enum ServerError {
     },
     /// The role has no schema for the tables of this crate.
     #[error(
-        "the database role {role} may use no schema of its search_path ({search_path}). Create the schema, or run `grant usage on \
+        "the database role {role} has no usable schema in its search_path ({search_path}). Create the schema, or run `grant usage on \
          schema SCHEMA to {role}`"
     )]
     Schema {
         /// The database role, quoted.
         role: String,
-        /// The setting of the connection.
+        /// The connection's `search_path`.
         search_path: String,
     },
     /// The server does not report its position in the WAL.
@@ -120,7 +120,7 @@ pub(crate) async fn check(
         add("default_transaction_read_only", value(9), remedy);
     }
     if value(3) == "t" {
-        let remedy = "the server is a standby and is read-only. Name the primary, or list all hosts with \
+        let remedy = "the server is a standby and is read-only. Connect to the primary, or list all hosts with \
                       target_session_attrs=read-write";
         add("in_recovery", "on".to_owned(), remedy.to_owned());
     }

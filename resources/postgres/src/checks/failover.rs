@@ -67,8 +67,8 @@ impl<D: Driver> FailoverCheck<D> {
         }
     }
 
-    /// Removes these commits. Called before their marks are deleted. Checks the server first, because no operation may have reached it
-    /// since a failover.
+    /// Removes these commits. Called before their marks are deleted. Checks the server first, because this may be the first call since a
+    /// failover.
     pub(crate) async fn forget(&self, transactions: &[TransactionId]) -> Result<(), ResourceError> {
         let rows = self.server.rows(&read_source(self.start.kind().table())).await?;
         let columns = [0, 1, 2].map(|index| column(rows.first(), index).to_owned());
@@ -156,7 +156,7 @@ impl<D: Driver> FailoverCheck<D> {
         };
         Err(ResourceError::failed(format!(
             "the database server lacks {promises}{commits} commits of this participant: a lagging standby has \
-             become the primary, or a backup was restored. Return to the newest data, or restart the service to accept the loss; \
+             become the primary, or a backup was restored. Restore the newest data, or restart the service to accept the loss; \
              docs/operations/runbook.md, \"Branches changed by hand\""
         )))
     }

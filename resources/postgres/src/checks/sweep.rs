@@ -96,7 +96,8 @@ impl<D: Driver> PromiseSweep<D> {
         Ok(rows.len())
     }
 
-    /// Logs and counts the promises that are missing in the server's list. `promised` was read before `open`.
+    /// Logs and counts the promises that are missing from the server's list. The caller reads `promised` before `open`, so that a promise
+    /// made in between does not count as lost.
     async fn count_lost(
         &self,
         mut promised: Vec<TransactionId>,

@@ -41,7 +41,6 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
-    /// Connects, encrypted with `tls`.
     pub(crate) async fn open(
         config: &Config,
         tls: Option<&MakeRustlsConnect>,
@@ -131,8 +130,9 @@ impl Connection {
     }
 }
 
-/// Runs the IO of a connection. Closes it if a commit's wait for the synchronous standbys is cancelled: the server then warns and reports
-/// success, although a failover would lose the commit. The warning precedes the reply, so the caller gets an unknown outcome instead.
+/// Runs the IO of a connection. Closes the connection if a commit's wait for the synchronous standbys is cancelled: the server then warns
+/// and reports success, although a failover would lose the commit. The warning precedes the reply, so the caller gets an unknown outcome
+/// instead.
 async fn drive(
     mut connection: tokio_postgres::Connection<
         impl AsyncRead + AsyncWrite + Unpin,
@@ -169,5 +169,4 @@ pub(crate) fn column(row: Option<&SimpleQueryRow>, index: usize) -> &str {
         .unwrap_or_default()
 }
 
-/// Rows of a query.
 pub(crate) type Rows = Result<Vec<Row>, tokio_postgres::Error>;

@@ -23,6 +23,15 @@ pub enum UrlError {
         /// What the connection string gives for `sslmode`.
         value: String,
     },
+    /// The system's issuers are trusted without a check of the host name, although anyone can get a certificate from them.
+    #[error(
+        "sslmode={value} in the connection string is too weak for the system's CA certificates: use sslmode=verify-full, or name \
+         a CA file in sslrootcert"
+    )]
+    WeakSslMode {
+        /// What the connection string gives for `sslmode`.
+        value: String,
+    },
 }
 
 /// The checks of a server's certificate.
@@ -83,6 +92,13 @@ impl ConnectionString {
             // Other machines cannot read the traffic of the loopback interface.
             None if is_local(&config) => (SslMode::Disable, None),
             None | Some("verify-full") => (SslMode::Require, Some(Trust::IssuerAndName(roots))),
+            // Like libpq, refuses the system's CA certificates in modes that do not check the host name.
+            Some(value @ ("verify-ca" | "require" | "prefer" | "allow" | "disable"))
+                if file == Some("system") || (value == "verify-ca" && file.is_none()) =>
+            {
+                let value = value.to_owned();
+                return Err(UrlError::WeakSslMode { value });
+            }
             Some("verify-ca") => (SslMode::Require, Some(Trust::Issuer(roots))),
             // `require` with a root certificate checks the issuer, as in libpq.
             Some("require") if file.is_some() => (SslMode::Require, Some(Trust::Issuer(roots))),
@@ -170,8 +186,8 @@ fn translate(name: &str, value: &str) -> Option<String> {
     }
 }
 
-/// Removes the hosts and ports from a URL without its query, and adds them to the query's `pairs`, unless these have their own. In libpq
-/// the query overrides them, whereas `tokio-postgres` appends to them.
+/// If the query's `pairs` have a `host` or `port`, moves the hosts and ports of `url` (given without its query) into them, except those
+/// that they override. In libpq the query overrides the URL's authority, whereas `tokio-postgres` would use both.
 fn move_hosts_to_query(url: &str, pairs: &mut Vec<String>) -> String {
     let [has_host, has_port] = ["host=", "port="].map(|name| pairs.iter().any(|pair| pair.starts_with(name)));
     if !has_host && !has_port {
@@ -198,7 +214,7 @@ fn move_hosts_to_query(url: &str, pairs: &mut Vec<String>) -> String {
     format!("{before}{path}")
 }
 
-/// Escapes each `@` of a URL that has one only in its query, as in `?user=me@corp`. `tokio-postgres` would take the first one for the end
+/// Escapes each `@` of a URL if all of them are in the query, as in `?user=me@corp`. `tokio-postgres` would take the first one for the end
 /// of the credentials.
 fn escape_at_signs(url: &str) -> String {
     let before = url
@@ -324,9 +340,15 @@ mod tests {
             ),
             (
                 "verify-ca",
-                "",
+                "/a b.pem",
                 SslMode::Require,
-                Some(Trust::Issuer(Roots::System)),
+                Some(Trust::Issuer(file.clone())),
+            ),
+            (
+                "verify-full",
+                "system",
+                SslMode::Require,
+                Some(Trust::IssuerAndName(Roots::System)),
             ),
             (
                 "verify-full",
@@ -434,6 +456,19 @@ mod tests {
         assert!(error.to_string().contains("sslmode=full"), "{error}");
         for bad in ["postgres://a@db/shop?sslcolour=red", "host", "host=db port=many"] {
             assert!(ConnectionString::parse(bad).is_err(), "{bad}");
+        }
+    }
+
+    #[test]
+    fn the_systems_issuers_need_verify_full() {
+        for settings in [
+            "sslmode=verify-ca",
+            "sslmode=verify-ca sslrootcert=system",
+            "sslmode=require sslrootcert=system",
+            "sslmode=prefer sslrootcert=system",
+        ] {
+            let error = ConnectionString::parse(&format!("host=db {settings}")).unwrap_err();
+            assert!(matches!(error, UrlError::WeakSslMode { .. }), "{settings}");
         }
     }
 }

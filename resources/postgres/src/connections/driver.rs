@@ -26,6 +26,10 @@ pub trait Driver: Sized + Send + Sync + 'static {
     /// Whether [`send`](Self::send) returns before the server has replied.
     const PIPELINES: bool = false;
 
+    /// Whether [`run`](Self::run) fails if the server warns that a commit's wait for the synchronous standbys was cancelled. If not, and
+    /// the server has such standbys, the library confirms each commit with a second one on a connection of its own.
+    const DETECTS_CANCELLED_WAITS: bool = false;
+
     /// Creates a driver that verifies server certificates according to `trust`. Without `trust`, connections are not encrypted.
     ///
     /// # Errors
@@ -70,7 +74,7 @@ pub trait Driver: Sized + Send + Sync + 'static {
         }
     }
 
-    /// What an error means. None if neither the server nor the connection has caused it, or if it is not from this driver.
+    /// Classifies an error. None if neither the server nor the connection has caused it, or if it is not from this driver.
     fn cause<'a>(error: &'a (dyn Error + 'static)) -> Option<Cause<'a>>;
 
     /// The name of the server routine that reported an error. The library uses it to recognise a cached statement that a migration has

@@ -5,17 +5,17 @@
 
 use super::driver::BoxError;
 
-/// A text that the server returns with statements of this library, which shows that the reply is theirs.
+/// A sentinel text that this library selects along with its own statements, to verify that a reply belongs to them.
 #[derive(Clone, Copy)]
 pub(crate) struct Echo(pub(crate) &'static str);
 
 impl Echo {
-    /// The query for the text. No other query may follow it.
+    /// The query that selects the sentinel. No other query may follow it.
     pub(crate) fn query(self) -> String {
         format!("select '{}'", self.0)
     }
 
-    /// Fails unless the last row of a reply is the text.
+    /// Fails unless the last row of a reply is the sentinel.
     pub(crate) fn check(self, reply: &[String]) -> Result<(), BoxError> {
         match reply == [self.0] {
             true => Ok(()),

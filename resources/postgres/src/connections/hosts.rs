@@ -15,8 +15,8 @@ pub(super) fn count_hosts(config: &Config) -> usize {
     config.get_hosts().len().max(config.get_hostaddrs().len())
 }
 
-/// One configuration for each host, in the order of the attempts. Lists of different lengths are not split, so that the driver reports
-/// them.
+/// One configuration for each host, in the order of the attempts. If the lists of hosts, addresses and ports do not match in length, the
+/// configuration is returned whole, so that the driver reports the mismatch.
 pub(super) fn split_hosts(config: &Config) -> Vec<Config> {
     let (hosts, addresses, ports) = (config.get_hosts(), config.get_hostaddrs(), config.get_ports());
     let count = hosts.len();
@@ -54,7 +54,7 @@ pub(super) fn host_name(config: &Config) -> String {
     format!("{} port {port}", host.unwrap_or_default())
 }
 
-/// Copies all other settings, because a `Config` cannot remove a host.
+/// Copies all settings except hosts, addresses and ports, because a `Config` cannot remove a host.
 fn without_hosts(config: &Config) -> Config {
     let mut copy = Config::new();
     copy.ssl_mode(config.get_ssl_mode())

@@ -29,8 +29,8 @@ struct OpenPipeline {
     depth: usize,
 }
 
-/// A connection that several statements share. It returns to the pool with the last handle, unless a reply is outstanding or
-/// the server is a standby.
+/// A connection that several statements share. It returns to the pool when the last handle is dropped, unless a reply is outstanding or the
+/// server is a standby.
 pub(crate) struct Pipeline {
     /// None only during the drop.
     lease: Option<Lease<Sql>>,

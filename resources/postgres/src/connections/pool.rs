@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout, timeout_at};
 use unanimo_participant::database::IdleConnections;
 
 use super::driver::{BoxError, Driver};
@@ -41,7 +41,7 @@ pub(crate) struct Lease<C> {
     pub(crate) connection: C,
     /// Whether this is the first lease of the connection.
     pub(crate) is_new: bool,
-    /// Whether the connection was idle in the pool, so that the server may have closed it.
+    /// Whether the connection was idle in the pool, in which case the server may have closed it.
     pub(crate) was_idle: bool,
     /// Whether a pooler may run each of its transactions in another session of the server.
     pub(crate) is_pooled: bool,
@@ -135,11 +135,29 @@ impl<D: Driver> Pool<D> {
 
     /// Waits until fewer than `size` connections are in use, and returns an idle one or opens one.
     pub(crate) async fn take(&self, within: Duration) -> Result<Lease<D::Connection>, NoConnection> {
-        let acquired = timeout(within, Arc::clone(&self.permits).acquire_owned()).await;
-        let Ok(Ok(permit)) = acquired else {
-            return Err(NoConnection::Busy);
-        };
-        let idle = self.take_idle(within).await;
+        let permit = self
+            .permit(Instant::now() + within)
+            .await
+            .ok_or(NoConnection::Busy)?;
+        match timeout(within, self.lease(permit, within)).await {
+            Ok(leased) => leased.map_err(NoConnection::Failed),
+            Err(_) => Err(NoConnection::Failed(ConnectionError::TimedOut { within })),
+        }
+    }
+
+    /// Waits until fewer than `size` connections are in use. None if the deadline passes first.
+    pub(crate) async fn permit(&self, deadline: Instant) -> Option<OwnedSemaphorePermit> {
+        let acquired = timeout_at(deadline, Arc::clone(&self.permits).acquire_owned()).await;
+        acquired.ok()?.ok()
+    }
+
+    /// Returns an idle connection or opens one. The caller sets the overall timeout.
+    pub(crate) async fn lease(
+        &self,
+        permit: OwnedSemaphorePermit,
+        probe_timeout: Duration,
+    ) -> Result<Lease<D::Connection>, ConnectionError> {
+        let idle = self.take_idle(probe_timeout).await;
         let was_idle = idle.is_some();
         let IdleConnection {
             connection,
@@ -148,15 +166,12 @@ impl<D: Driver> Pool<D> {
             is_new,
         } = match idle {
             Some(idle) => idle,
-            // Boxed, because the future of a login is large, and every statement would copy it.
-            None => match timeout(within, Box::pin(self.connect())).await {
-                Ok(connected) => IdleConnection {
-                    connection: connected.map_err(NoConnection::Failed)?,
-                    application: None,
-                    statements: Vec::new(),
-                    is_new: true,
-                },
-                Err(_) => return Err(NoConnection::Failed(ConnectionError::TimedOut { within })),
+            None => IdleConnection {
+                // Boxed, because the future of a login is large, and every statement would copy it.
+                connection: Box::pin(self.connect()).await?,
+                application: None,
+                statements: Vec::new(),
+                is_new: true,
             },
         };
         Ok(Lease {

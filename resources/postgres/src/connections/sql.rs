@@ -22,7 +22,7 @@ use super::tls::{Tls, TlsError};
 /// The SQL transaction in which an operation runs. Its changes are committed with the Unanimo transaction, or not at all.
 ///
 /// Statements are prepared once for each connection, or for each use behind a pooler. If the operation ends the transaction (`COMMIT`,
-/// `ROLLBACK`), the vote is No. To continue after an error it needs a savepoint.
+/// `ROLLBACK`), the vote is No. To continue after an error, the operation needs a savepoint.
 pub struct Sql {
     pub(crate) connection: Connection,
     transaction: TransactionId,
@@ -97,7 +97,7 @@ impl Sql {
     /// The connection, for everything else: `COPY`, several statements, savepoints.
     pub fn client(&self) -> &Client {
         self.unconfirmed.fetch_add(1, Ordering::Relaxed);
-        // The caller may roll back to a savepoint, and its own errors are not recorded.
+        // The recorded cause could become stale: the caller may roll back to a savepoint, and errors on the raw client are not recorded.
         *self.abort_cause() = None;
         self.connection.expect_lookup_of_types();
         &self.connection.client
@@ -127,7 +127,8 @@ impl Sql {
 
     async fn record_error(&self, error: &Error) {
         if has_code(error, &SqlState::IN_FAILED_SQL_TRANSACTION) {
-            // A concurrent statement may have the cause in its reply. `try_join!` would drop it unread if this one failed first.
+            // Yields so that a concurrent statement can record the error that aborted the transaction. If this statement returned first,
+            // `try_join!` would drop the other one with its reply unread.
             tokio::task::yield_now().await;
         } else if let Some(cause) = error.as_db_error() {
             *self.abort_cause() = Some(Box::new(cause.clone()));
@@ -158,6 +159,7 @@ impl Driver for TokioPostgres {
     type Connection = Sql;
 
     const PIPELINES: bool = true;
+    const DETECTS_CANCELLED_WAITS: bool = true;
 
     fn new(trust: Option<&Trust>) -> Result<Self, TlsError> {
         let tls = trust.map(Tls::new).transpose()?;
@@ -230,7 +232,8 @@ impl Driver for TokioPostgres {
     }
 }
 
-/// The server's error, in the driver's error or by itself: wrappers such as `anyhow` and `#[error(transparent)]` expose only the latter.
+/// Finds the server's error, either bare or inside the driver's `Error`. Wrappers such as `anyhow` and `#[error(transparent)]` expose only
+/// the bare error.
 fn db_error<'a>(error: &'a (dyn std::error::Error + 'static)) -> Option<&'a DbError> {
     error
         .downcast_ref()

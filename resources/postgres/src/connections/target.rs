@@ -22,7 +22,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const UNACKNOWLEDGED_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The overall timeout for each host, in multiples of `connect_timeout`. `tokio-postgres` applies `connect_timeout` to each address of a
-/// host, but not to the login, so a frozen server would block it forever.
+/// host, but not to the login, so a frozen server would block the login forever.
 const TIMEOUTS_PER_HOST: u32 = 4;
 
 /// With `target_session_attrs=read-write`, the time after which the next host is tried in parallel. Without that setting the delay is
@@ -70,7 +70,7 @@ pub enum ConnectionError {
          subjectAltName and CA:FALSE"
     )]
     UnsupportedCertificate {
-        /// What the certificate is instead.
+        /// The unsupported kind of certificate.
         kind: &'static str,
     },
     /// The file with the password cannot be read.
@@ -156,7 +156,8 @@ impl Target {
         Ok(sql)
     }
 
-    /// Whether a pooler has refused the option in `config`. The error of several hosts is only a text, so this tries them one by one.
+    /// Whether a pooler has refused the option in `config`. The combined error of several hosts has no `SQLSTATE`, so each host is retried
+    /// separately.
     async fn leads_to_pooler(
         &self,
         driver: &TokioPostgres,
@@ -292,7 +293,7 @@ async fn log_in<C>(
     })
 }
 
-/// The result of a step, or an error after [`SETUP_TIMEOUT`].
+/// Runs a setup step, and times out after [`SETUP_TIMEOUT`].
 pub(crate) async fn with_setup_timeout<T>(step: impl Future<Output = T>) -> Result<T, ConnectionError> {
     let within = SETUP_TIMEOUT;
     timeout(within, step)
@@ -326,8 +327,8 @@ fn lacks_tls(error: &BoxError) -> bool {
 fn unsupported_certificate(error: &BoxError) -> Option<&'static str> {
     let text = error_chain(&**error);
     let kinds = [
-        ("UnsupportedCertVersion", "of X.509 version 1"),
-        ("CaUsedAsEndEntity", "that of a certificate authority"),
+        ("UnsupportedCertVersion", "an X.509 version 1 certificate"),
+        ("CaUsedAsEndEntity", "a CA certificate"),
     ];
     kinds
         .into_iter()

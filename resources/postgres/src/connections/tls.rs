@@ -46,10 +46,10 @@ pub enum TlsError {
     Tls(#[from] rustls::Error),
 }
 
-/// The algorithms of `ring`, which builds in seconds.
+/// Uses `ring` for cryptography, because it builds in seconds.
 #[allow(
     deprecated,
-    reason = "it has no post-quantum key exchange, and neither do PostgreSQL's usual servers"
+    reason = "ring has no post-quantum key exchange, and neither do PostgreSQL's usual servers"
 )]
 fn provider() -> CryptoProvider {
     rustls::crypto::ring::default_provider()
@@ -198,7 +198,7 @@ impl ServerCertVerifier for Verifier {
             Check::Nothing => Ok(ServerCertVerified::assertion()),
             Check::IssuerAndName(by) => verify(by),
             Check::Issuer(by) => match verify(by) {
-                // The name is checked last, so everything else is valid.
+                // rustls checks the host name last, so this error means that the certificate has passed all other checks.
                 Err(rustls::Error::InvalidCertificate(
                     CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
                 )) => Ok(ServerCertVerified::assertion()),

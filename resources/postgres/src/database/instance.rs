@@ -211,7 +211,7 @@ impl<D: Driver> Database<D> {
             return Ok(no(format!("{BUSY} the branch has no open SQL transaction")));
         };
         let call = self.branches.call(transaction, session.application.clone());
-        let promised = timeout(TIMEOUT, session.promise(&self.server.names)).await;
+        let promised = timeout(TIMEOUT, session.promise(&self.server)).await;
         match promised.map_err(|_| ResourceError::unavailable("timed out preparing the transaction"))? {
             Ok(PromiseResult::Yes) => {
                 call.finish(Some(Branch::Promised));
@@ -282,7 +282,7 @@ impl<D: Driver> Database<D> {
             self.server.end_connection(&application).await?;
         }
         let may_be_retry = self.branches.expect_rollback(transaction);
-        // Only a retry flushes, so that the No of a branch that was never prepared waits for no write.
+        // Only a retry flushes, so that a branch that was never prepared can vote No without waiting for a forced write.
         if !roll_back.await? && may_be_retry {
             self.server.flush().await?;
         }
@@ -397,15 +397,15 @@ impl<D: Driver> Database<D> {
 }
 
 /// Sweeps until the database is dropped.
-async fn keep_sweeping<D: Driver>(database: Weak<Database<D>>, pause: Duration) {
+async fn keep_sweeping<D: Driver>(database: Weak<Database<D>>, interval: Duration) {
     loop {
-        tokio::time::sleep(pause).await;
+        tokio::time::sleep(interval).await;
         let Some(database) = database.upgrade() else {
             return;
         };
         let (participant, check) = (&database.server.names.participant, || {
             database.sweep.check_promises()
         });
-        sweep(participant, pause, database.abort_interrupted(), check).await;
+        sweep(participant, interval, database.abort_interrupted(), check).await;
     }
 }

@@ -119,7 +119,8 @@ impl<D: Driver> JournalClient<D> {
     ) -> Result<(), ResourceError> {
         let names = &self.server.names;
         self.server.rows(&tables::close(names, below)).await?;
-        // A separate statement, so that the snapshot of each deletion includes the promises of branches that were unlocked before.
+        // Reads the locks in a separate statement, so that each deletion takes a later snapshot, which includes the promise of any branch
+        // that this query finds unlocked.
         let locks = self.server.rows(tables::SELECT_LOCK_KEYS).await?;
         let keys = locks.iter().filter_map(|row| column(Some(row), 0).parse().ok());
         let keys: Vec<u64> = keys.map(i64::cast_unsigned).collect();
@@ -294,8 +295,8 @@ impl<D: Driver> JournalClient<D> {
         })
     }
 
-    /// The address of the process with this connection. None if it is this process, is dead, or was replaced by a
-    /// later one at its address. Kills the connection of a dead process.
+    /// The address of the process that owns this connection. None if the owner is this process, is dead, or was replaced by a later process
+    /// at the same address. Kills the connection of a dead process.
     async fn resolve_holder(&self, application: &str) -> Result<Option<String>, ResourceError> {
         let names = &self.server.names;
         let Some(process) = names

@@ -122,7 +122,7 @@ impl<D: Driver> PreparedJournal<D> {
             Ok(witness) => witness,
             Err(reason) => return refuse_unrecorded(reason, session, call).await,
         };
-        let preparing = session.prepare(&self.0.server().names, Incarnation::SHARED, Some(request));
+        let preparing = session.prepare(self.0.server(), Incarnation::SHARED, Some(request));
         let refused = match timeout(TIMEOUT, preparing).await.map_err(timeout_error)? {
             Ok(PrepareResult::Yes) => {
                 call.finish(None);

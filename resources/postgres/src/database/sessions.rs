@@ -37,7 +37,8 @@ pub(crate) struct Sessions<D: Driver> {
     holds: Pool<D>,
     /// Settings of the connections for operations.
     settings: SessionSettings,
-    /// The server checks the client during the statements of a hold, because their request handler may be cancelled.
+    /// Settings of the connections for holds. The server checks during a statement that the client is still connected, because the request
+    /// handler that takes a hold may be cancelled.
     hold_settings: SessionSettings,
     operation_timeout: Duration,
     /// The number for the `application_name` of the next connection.
@@ -117,7 +118,7 @@ impl<D: Driver> Sessions<D> {
                 answer: None,
             }));
         }
-        let Some(lease) = self.take_connection().await? else {
+        let Some(lease) = self.take_connection(deadline).await? else {
             return Ok(None);
         };
         let application = self.application_of(&lease);
@@ -134,12 +135,18 @@ impl<D: Driver> Sessions<D> {
     }
 
     /// Takes a connection for an operation. None if the pool is exhausted.
-    async fn take_connection(&self) -> Result<Option<Lease<D::Connection>>, ResourceError> {
-        match self.operations.take(self.operation_timeout).await {
-            Ok(lease) => Ok(Some(lease)),
-            Err(NoConnection::Busy) => Ok(None),
-            Err(NoConnection::Failed(error)) => Err(ResourceError::unavailable(error)),
-        }
+    async fn take_connection(
+        &self,
+        deadline: Instant,
+    ) -> Result<Option<Lease<D::Connection>>, ResourceError> {
+        let Some(permit) = self.operations.permit(deadline).await else {
+            return Ok(None);
+        };
+        // Probing idle connections gets half of the timeout, so that a dead connection leaves time to open a new one.
+        let leasing = self.operations.lease(permit, self.operation_timeout / 2);
+        let leased = timeout_at(deadline, leasing).await;
+        let leased = leased.map_err(|_| self.timeout_error())?;
+        leased.map(Some).map_err(ResourceError::unavailable)
     }
 
     /// Opens the SQL transaction of a branch. None if all connections are in use.
@@ -149,7 +156,7 @@ impl<D: Driver> Sessions<D> {
         deadline: Instant,
     ) -> Result<Option<(Session<D>, Call<'_, D>)>, ResourceError> {
         loop {
-            let Some(mut lease) = self.take_connection().await? else {
+            let Some(mut lease) = self.take_connection(deadline).await? else {
                 return Ok(None);
             };
             let was_idle = lease.was_idle;

@@ -129,7 +129,7 @@ impl Records {
 }
 
 fn interrupted() -> RecordResult {
-    RecordResult::Failed("the call that recorded the promise was interrupted".to_owned())
+    RecordResult::Failed("group commit interrupted; the promise may not be recorded".to_owned())
 }
 
 /// Stores a batch. None unless the generation is current and confirmed.
@@ -183,7 +183,7 @@ async fn write(server: &Server, generation: Generation, batch: Vec<QueuedRecord>
                 }
             }
         };
-        // Fails if the call was dropped, which does not matter.
+        // The send fails only if the caller was cancelled and needs no result.
         let _ = queued.written.send(result);
     }
 }

@@ -13,7 +13,7 @@ use crate::promise_kind::PromiseKind;
 
 /// Identifies one run of the server, by its start time. On a physical backup or a promoted standby this value always differs, unlike the
 /// system identifier and the timeline, which a copy has in common with the original.
-const RUN: &str = "(extract(epoch from pg_postmaster_start_time()) * 1000000)::bigint";
+pub(crate) const RUN: &str = "(extract(epoch from pg_postmaster_start_time()) * 1000000)::bigint";
 
 /// The SQL for the low 32 bits of a generation: a hash of the server's `run` and the table's file path. The path reveals a restored dump,
 /// which needs no server restart but gives the table a new file.
@@ -351,7 +351,7 @@ pub(crate) const SELECT_LOCK_KEYS: &str = "select distinct (classid::bigint << 3
 /// Two statements that each delete at most `limit` rows of transactions below the watermark: records, and marks.
 ///
 /// They keep the rows of open promises, and of branches whose lock is among `lock_keys`. They delete nothing on a promoted standby that
-/// lacks the watermark, because it would accept a repeated Prepare.
+/// lacks the watermark, because without these rows that standby would accept a repeated Prepare.
 pub(crate) fn delete_closed(
     names: &Names,
     kind: PromiseKind,

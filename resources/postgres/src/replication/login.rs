@@ -74,7 +74,7 @@ impl Replication {
             match self.receive().await? {
                 (b'E', content) => return Err(refusal(&content)),
                 (b'Z', _) => return Ok(()),
-                // Settings, and the key for cancel requests.
+                // Ignores `ParameterStatus` and `BackendKeyData`, the key for cancel requests.
                 _ => {}
             }
         }

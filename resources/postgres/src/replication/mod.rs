@@ -59,7 +59,7 @@ impl Replication {
         loop {
             let (tag, content) = match self.receive().await {
                 Ok(message) => message,
-                // The server closes the connection directly after a fatal error, which gives the cause.
+                // The server closes the connection after a fatal error, so its error message takes priority over the read error.
                 Err(error) => return Err(refused.unwrap_or(error)),
             };
             match tag {
@@ -86,14 +86,14 @@ impl Replication {
                 _ => continue,
             };
             match content.first() {
-                // Start and end position, and a time.
+                // `XLogData`: the start position, the end position and a timestamp precede the plugin's message.
                 Some(b'w') if content.len() >= 25 => {
                     content.advance(9);
                     self.position = self.position.max(content.get_u64());
                     content.advance(8);
                     return Ok(LogEvent::Message(content));
                 }
-                // A position, a time, and whether to reply immediately.
+                // Keepalive: a position, a timestamp, and whether to reply immediately.
                 Some(b'k') if content.len() >= 18 => {
                     content.advance(1);
                     self.position = self.position.max(content.get_u64());
@@ -198,8 +198,11 @@ mod tests {
         let progress = LogEvent::Progress { is_urgent: true };
         assert_eq!(session.next().await.unwrap(), progress);
         assert_eq!(session.position, 9);
-        assert!(session.next().await.is_err(), "an unknown message");
-        assert!(session.next().await.is_err(), "the end");
+        assert!(session.next().await.is_err(), "an unknown message was accepted");
+        assert!(
+            session.next().await.is_err(),
+            "expected an error at end of stream"
+        );
     }
 
     #[tokio::test]

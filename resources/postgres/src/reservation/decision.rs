@@ -7,13 +7,14 @@ use unanimo_participant::{ResourceError, TransactionId};
 
 use super::{Request, Reservation, Reservations, hold_table};
 use crate::branch::session::{Session, explain_commit_error, explain_error};
+use crate::branch::standby_barrier;
 use crate::connections::driver::{BoxError, Cause, Driver};
 use crate::connections::echo::Echo;
 use crate::connections::failure::Failure;
 use crate::marks::FORCE_SYNCHRONOUS_COMMIT;
 use crate::names::literal;
 use crate::reservation_table as table;
-use crate::server::TIMEOUT;
+use crate::server::{Server, TIMEOUT};
 
 const ENDED: &str = "the service ended its SQL transaction itself (COMMIT or ROLLBACK; committed changes are not rolled \
                      back), or changed application_name";
@@ -38,7 +39,7 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
         let insert = table::insert(&self.database.server().names, operation);
         match self.database.shares_journal() {
             true => run_with_echo(session, &format!("{}; {insert}", session.final_reset())).await,
-            false => commit_after_service(session, &insert).await,
+            false => commit_after_service(self.database.server(), session, &insert).await,
         }
     }
 
@@ -100,7 +101,7 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
             }
             End::Cancel => table::cancel(names, transaction, self.database.shares_journal()),
         };
-        match commit_after_service(&mut session, &mark).await {
+        match commit_after_service(self.database.server(), &mut session, &mark).await {
             Ok(()) => {
                 session.end();
                 Ok(true)
@@ -152,21 +153,36 @@ pub(super) async fn run<D: Driver>(
     execute(session, &statements, explain_error::<D>).await
 }
 
-/// Like [`run`], after the service's last statement, and commits durably. Fails if the replies of the connection lag.
+/// Like [`commit`], after the service's last statement.
 pub(super) async fn commit_after_service<D: Driver>(
+    server: &Server,
     session: &mut Session<D>,
     statements: &str,
 ) -> Result<(), Failure> {
-    let statements = with_commit(&format!("{}; {statements}", session.final_reset()));
-    let reply = execute(session, &statements, explain_commit_error::<D>).await?;
-    DONE.check(&reply).map_err(Failure::Unavailable)
+    let statements = format!("{}; {statements}", session.final_reset());
+    commit(server, session, &statements).await
 }
 
-/// The echo precedes the commit: the server defers a cancellation during a commit to the next statement, whose error would then pass for a
-/// failed commit.
-fn with_commit(statements: &str) -> String {
+/// Runs statements, and commits durably. Fails if the replies of the connection lag.
+pub(super) async fn commit<D: Driver>(
+    server: &Server,
+    session: &mut Session<D>,
+    statements: &str,
+) -> Result<(), Failure> {
+    let probe = standby_barrier::probe::<D>();
+    let statements = with_commit(statements, probe.as_deref());
+    let mut reply = execute(session, &statements, explain_commit_error::<D>).await?;
+    let server_run = probe.and_then(|_| reply.pop());
+    DONE.check(&reply).map_err(Failure::Unavailable)?;
+    standby_barrier::wait(server, server_run).await
+}
+
+/// The echo precedes the commit: the server defers a cancellation during a commit to the next statement, whose error would then be mistaken
+/// for a failed commit.
+fn with_commit(statements: &str, probe: Option<&str>) -> String {
+    let probe = probe.map_or_else(String::new, |probe| format!(", {probe}"));
     format!(
-        "{statements}; select {FORCE_SYNCHRONOUS_COMMIT}; {}; commit",
+        "{statements}; select {FORCE_SYNCHRONOUS_COMMIT}; {}{probe}; commit",
         DONE.query()
     )
 }
@@ -218,6 +234,6 @@ mod tests {
 
     #[test]
     fn no_statement_follows_a_commit() {
-        assert!(with_commit("select 1").ends_with("; select 'done'; commit"));
+        assert!(with_commit("select 1", None).ends_with("; select 'done'; commit"));
     }
 }

@@ -11,8 +11,8 @@ use crate::names::{Names, literal};
 
 pub(super) const TABLE: &str = "unanimo_holds";
 
-/// Creates the table. The index's predicate is always true. Without it, the planner might use this index instead of the primary key to look
-/// up a single hold, if the participant is missing from the table's statistics.
+/// Creates the table. The index's predicate is always true. Without the predicate, the planner might use this index instead of the primary
+/// key to look up a single hold, if the participant is missing from the table's statistics.
 pub(super) const CREATE: &str = "create table if not exists unanimo_holds (
     participant text collate \"C\" not null,
     hold text collate \"C\" not null,

@@ -13,7 +13,7 @@ use unanimo_core::{BUSY, Hold, HoldId, IdError, Vote};
 use unanimo_participant::database::{HoldExpiry, HoldSearch};
 use unanimo_participant::{Bytes, ResourceError, TransactionId};
 
-use super::decision::{End, commit_after_service, run, run_with_echo, unreadable};
+use super::decision::{End, commit, commit_after_service, run, run_with_echo, unreadable};
 use super::{Reservation, Reservations, hold_table};
 use crate::branch::session::Session;
 use crate::connections::connection::column;
@@ -109,7 +109,7 @@ impl<R: Reservation<D::Connection>, D: Driver> Holds<R, D> {
                 }
             };
             if vote == Vote::Yes {
-                commit_after_service(&mut session, &hold_table::before_commit()).await?;
+                commit_after_service(database.server(), &mut session, &hold_table::before_commit()).await?;
             }
             Ok(vote)
         });
@@ -133,7 +133,7 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
     ///
     /// # Errors
     ///
-    /// The table can be neither created nor used: the error has the SQL for an administrator.
+    /// The table cannot be created or used. If privileges are missing, the error contains the SQL that an administrator has to run.
     pub async fn holds(&self) -> Result<Holds<R, D>, ResourceError> {
         let expiry = self.database.hold_expiry();
         let start = async {
@@ -200,7 +200,7 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
                     let Some((operation, _)) =
                         found.filter(|(_, state)| state.promised_by == Some(transaction))
                     else {
-                        // The reply may belong to a statement of the previous hold's `confirm`.
+                        // Rules out lagging replies before reporting a loss: the reply above may belong to the previous hold's `confirm`.
                         run_with_echo(session, "select").await?;
                         return Err(Failure::Lost(format!(
                             "{} lacks the hold {hold}",
@@ -239,7 +239,7 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
         self.database.hold_expiry().search(find, release).await
     }
 
-    /// Releases a hold in a separate SQL transaction. Returns false if the hold stays.
+    /// Releases a hold in a separate SQL transaction. Returns false, and keeps the hold, if `may_end` forbids the release.
     async fn release_hold(&self, hold: &HoldId, cause: ReleaseCause) -> Result<bool, ResourceError> {
         let (database, names) = (&self.database, &self.database.server().names);
         let mut session = database
@@ -249,8 +249,18 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
         let ended = with_timeout(async {
             let found = run(&mut session, &hold_table::lock(names, hold)).await?;
             let Some((operation, state)) = read(&found).map_err(Failure::of::<D>)? else {
-                let end = cause.end_without_hold(&session.reset());
-                run(&mut session, &end).await?;
+                match cause {
+                    // Runs a durability barrier, because the synchronous standbys may lack an earlier release. Sets the isolation level
+                    // before the reset, because the reset may run a query, after which the level cannot change.
+                    ReleaseCause::Request => {
+                        let (reset, barrier) = (session.reset(), marks::barrier());
+                        let barrier =
+                            format!("commit; begin isolation level read committed; {reset}; {barrier}");
+                        commit(database.server(), &mut session, &barrier).await?;
+                    }
+                    // Needs no barrier: a hold that reappears after a failover expires again.
+                    ReleaseCause::Expiry => _ = run(&mut session, "commit").await?,
+                }
                 return Ok(true);
             };
             if !cause.may_end(state) {
@@ -262,7 +272,7 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
             run(&mut session, &hold_table::delete(names, hold)).await?;
             let cancelled = self.service.cancel(session.connection(), &operation).await;
             cancelled.map_err(|error| session.failure(error))?;
-            commit_after_service(&mut session, &hold_table::before_commit()).await?;
+            commit_after_service(database.server(), &mut session, &hold_table::before_commit()).await?;
             Ok(true)
         });
         match ended.await? {
@@ -291,19 +301,6 @@ impl ReleaseCause {
         match self {
             Self::Request => hold.may_be_released(),
             Self::Expiry => hold.has_expired(),
-        }
-    }
-
-    /// The SQL that ends the transaction if the hold is missing. `reset` is [`Session::reset`], whose settings end with the commit.
-    fn end_without_hold(self, reset: &str) -> String {
-        match self {
-            // The synchronous standbys may lack an earlier release. The isolation level is set first, because `reset` may run a query.
-            Self::Request => format!(
-                "commit; set transaction isolation level read committed; {reset}; {}",
-                marks::barrier()
-            ),
-            // A hold that returns in a failover expires again.
-            Self::Expiry => "commit".to_owned(),
         }
     }
 }
@@ -346,7 +343,7 @@ async fn with_timeout<T>(
     let worked = timeout(TIMEOUT, work).await;
     worked.map_err(|_| {
         ResourceError::unavailable(format!(
-            "the service took longer than {TIMEOUT:?}, and was rolled back"
+            "taking or releasing a hold timed out after {TIMEOUT:?}; outcome unknown, retry"
         ))
     })
 }

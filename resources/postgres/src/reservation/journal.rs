@@ -9,7 +9,7 @@ use unanimo_core::{BUSY, Generation, RequestHash};
 use unanimo_participant::shared_journal::{JournalFuture, Lookup, Promise, SharedJournal, SharedState};
 use unanimo_participant::{Bytes, ResourceError, TransactionId};
 
-use super::decision::run;
+use super::decision::commit;
 use crate::branch::refusal::{refuse_promise, refuse_unrecorded};
 use crate::connections::driver::Driver;
 use crate::database::{Database, ORPHAN_AGE};
@@ -108,9 +108,10 @@ impl<D: Driver> ReservationJournal<D> {
             Ok(witness) => witness,
             Err(reason) => return refuse_unrecorded(reason, session, call).await,
         };
-        let commit = table::promise(&database.server().names, transaction, request);
-        match run(&mut session, &commit).await {
-            Ok(_) => {
+        let promise = table::promise(&database.server().names, transaction, request);
+        let statements = format!("{}; {promise}", session.reset());
+        match commit(database.server(), &mut session, &statements).await {
+            Ok(()) => {
                 call.finish(None);
                 session.end();
                 Ok(Promise::Yes(witness))

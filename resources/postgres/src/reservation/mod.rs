@@ -31,7 +31,7 @@ pub use holds::Holds;
 use journal::ReservationJournal;
 
 /// The redo of a reservation. It is a constant, because the server stores all of the reservation's data. The redo of a prepared transaction
-/// begins with another byte.
+/// begins with a different byte.
 const REDO: &[u8] = &[2];
 
 /// A service that reserves the resources of an operation, such as an item of the stock, and confirms or cancels the reservation after the
@@ -345,7 +345,7 @@ impl<R: Reservation<D::Connection>, D: Driver> ResourceManager for Reservations<
 
     async fn settle(&self, transaction: TransactionId, settlement: Settlement) -> Result<(), ResourceError> {
         let (server, branches) = (self.database.server(), self.database.branches());
-        let end = table::end_by_hand(
+        let end = table::end_settled(
             &server.names,
             transaction,
             settlement,
@@ -360,7 +360,7 @@ impl<R: Reservation<D::Connection>, D: Driver> ResourceManager for Reservations<
         }
         branches.expect_rollback(transaction);
         server.rows(&end).await?;
-        // A repeated call may have changed no row.
+        // A retry may change no row, so its commit would not wait until the first attempt is durable.
         server.flush().await?;
         branches.remove(transaction);
         Ok(())

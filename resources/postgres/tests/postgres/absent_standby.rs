@@ -19,7 +19,7 @@ impl AbsentStandby {
             () = async { while probe.batch_execute(write).await.is_ok() {} } => panic!("a commit failed"),
             () = standby.select_waiting("pid") => {}
         }
-        // The reply follows that of the blocked commit. A repeated cancellation may turn it into an error.
+        // The `select` returns only after the blocked commit. Its result is ignored, because a repeated cancellation may make it fail.
         let _ = standby.cancel_waits(probe.batch_execute("select")).await;
         standby
     }

@@ -1,13 +1,14 @@
 //! The server answers a cancelled wait for its synchronous standby with a warning and a success. Neither that call nor its retry, which
-//! finds the work done, may report a result that a failover would undo. The participants have a data folder.
+//! finds the work done, may report a result that a failover would undo.
 
 use local_processes::PostgresServer;
 use tokio::select;
-use unanimo_participant::{Bytes, ResourceError, ResourceManager, Settlement};
+use unanimo_core::RequestHash;
+use unanimo_participant::shared_journal::Lookup;
+use unanimo_participant::{Bytes, Preparation, ResourceError, ResourceManager, Settlement};
 
 use crate::absent_standby::AbsentStandby;
 use crate::holds::{HOUR, id, try_hold};
-use crate::lost_answers::try_vote;
 use crate::reservations::take_lamp;
 use crate::support::{Plan, Script, World, commit, fresh_folder, take_seat, transaction, yes};
 
@@ -15,6 +16,17 @@ async fn start() -> (PostgresServer, World) {
     let server = PostgresServer::start(&fresh_folder(), &[("max_prepared_transactions", "400")]).unwrap();
     let world = World::at(&server.url("postgres"), "cancelled_waits").await;
     (server, world)
+}
+
+/// Requests a vote. Returns the redo if it is Yes.
+pub(crate) async fn try_vote(manager: &impl ResourceManager, number: u64, operation: Bytes) -> Option<Bytes> {
+    let Ok(Preparation::Yes { redo }) = manager.prepare(transaction(number), operation).await else {
+        return None;
+    };
+    match manager.vote(transaction(number), redo).await {
+        Ok(Preparation::Yes { redo }) => Some(redo),
+        _ => None,
+    }
 }
 
 async fn assert_unconfirmed<T>(
@@ -92,8 +104,44 @@ async fn a_cancelled_wait_for_the_standby_confirms_no_step_of_a_reservation() {
     }
     settle().await.unwrap();
     holds.release(&hold).await.unwrap();
-    // One lamp is sold, and the settled one is left to the operator.
+    // One lamp is sold. The settled transaction's lamp stays reserved, because a settlement leaves the service's data to the operator.
     assert_eq!(world.lamps().await, (18, 1));
+}
+
+#[tokio::test]
+async fn a_shared_promise_is_kept_but_not_confirmed_after_a_cancelled_wait() {
+    async fn check(world: &World, manager: impl ResourceManager, operation: Bytes) {
+        let journal = manager.shared_journal().unwrap();
+        let state = journal.heartbeat("127.0.0.1:1").await.unwrap();
+        journal.confirm(state.witness.generation, None).await.unwrap();
+
+        let standby = AbsentStandby::require(&world.url).await;
+        manager.prepare(transaction(1), operation).await.unwrap();
+        let promise = journal.promise(transaction(1), RequestHash::NONE, "record".into());
+        standby.cancel_waits(promise).await.unwrap_err();
+        standby
+            .cancel_waits(journal.find(transaction(1)))
+            .await
+            .unwrap_err();
+
+        standby.remove().await;
+        let found = journal.find(transaction(1)).await.unwrap();
+        assert!(matches!(found, Lookup::Promised { .. }), "{found:?}");
+        commit(&manager, 1, Bytes::new()).await;
+    }
+    let shared = |world: &World| {
+        let mut options = world.options();
+        options.shares_journal = true;
+        options
+    };
+    let (server, world) = start().await;
+    check(&world, world.start_with(shared(&world)).await, take_seat(1)).await;
+    assert_eq!(world.taken().await, [1]);
+
+    let world = World::at(&server.url("postgres"), "reserving").await;
+    world.add_stock().await;
+    check(&world, world.reserving_with(shared(&world)).await, take_lamp()).await;
+    assert_eq!(world.lamps().await, (19, 1));
 }
 
 #[tokio::test]

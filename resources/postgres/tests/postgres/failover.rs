@@ -71,7 +71,7 @@ impl Servers {
         standby
     }
 
-    /// Makes the primary read-only, which keeps its connections open, and promotes the standby. Returns a connection to the latter.
+    /// Makes the primary read-only, which keeps its connections open, and promotes the standby. Returns a connection to the new primary.
     async fn switch_over(&self) -> Client {
         for statement in [
             "alter system set default_transaction_read_only = on",
@@ -102,7 +102,10 @@ impl Servers {
 async fn wait_for_promise(process: &Process) {
     let deadline = tokio::time::Instant::now() + TIMEOUT;
     while process.participant.statistics().in_doubt == 0 {
-        assert!(tokio::time::Instant::now() < deadline, "no promise");
+        assert!(
+            tokio::time::Instant::now() < deadline,
+            "timed out waiting for a promise"
+        );
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
 }
@@ -149,7 +152,7 @@ async fn a_promoted_standby_keeps_replicated_promises() {
     }
 }
 
-/// The cluster accepts this standby, because it has received no acknowledgement of the commit.
+/// The cluster accepts a standby that lacks the commit, because the participant has not acknowledged that commit.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_unacknowledged_commit_is_repeated_on_a_promoted_standby() {
     let servers = Servers::start("uncommitted").await;
@@ -211,7 +214,7 @@ async fn a_stale_promoted_standby_is_refused() {
     let reason = stop_reason(&next).await;
     assert!(matches!(reason, StopReason::Outdated { .. }), "{reason}");
 
-    // A participant with a data folder compares the data itself, before the next operation changes anything.
+    // A participant with a data folder detects the lost commits itself, before the next operation changes anything.
     let refused = submit(&shop, &[("with_folder", &seat(10))]);
     let reason = stop_reason(&alone).await;
     assert!(
@@ -322,7 +325,7 @@ async fn forget_keeps_a_promise_whose_commit_the_server_lacks() {
     check(manager, journal, take_lamp()).await;
 }
 
-/// The address may reach the standby before its promotion.
+/// During a failover, a new connection may reach the standby before its promotion.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_abort_fails_on_a_standby_until_it_is_promoted() {
     let mut servers = Servers::start("early").await;
@@ -377,7 +380,7 @@ async fn promises_without_a_folder_follow_a_switchover() {
     take_seats(&shop, &["switched"], 1..2).await;
     servers.wait_for_commits().await;
     servers.switch_over().await;
-    // Each connection to the old primary may cost one transaction.
+    // Each connection to the old primary may cause one transaction to abort.
     let committing = async {
         while submit(&shop, &[("switched", &seat(2))]).await.unwrap().unwrap() != Decision::Commit {}
     };

@@ -65,7 +65,7 @@ async fn a_restart_kills_an_in_flight_prepare() {
     add_slow_trigger(&world).await;
     hold_preparing(&world).await;
     let mut options = world.options();
-    // Otherwise the server ends the statement as soon as it notices that its client is gone.
+    // Disables the server's client check, which would end the statement as soon as the client is gone.
     let never = "-cclient_connection_check_interval%3D0%20-c";
     options.url = options.url.replace("-c", never);
     let postgres = world.start_with(options).await;

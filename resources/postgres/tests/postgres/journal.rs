@@ -29,7 +29,6 @@ async fn take_seats(shop: &Shop, name: &str, seats: std::ops::Range<u32>) {
     }
 }
 
-/// The reason why a process stops.
 pub(crate) async fn stop_reason(process: &Process) -> StopReason {
     tokio::time::timeout(TIMEOUT, process.participant.stopped())
         .await
@@ -59,12 +58,13 @@ async fn a_stale_database_backup_is_refused() {
     let client = connect(&world.url).await;
     let position = "select max(position) from unanimo_participants";
     let before: i64 = client.query_one(position, &[]).await.unwrap().get(0);
-    assert!(before >= 6, "each promise has a position of its own: {before}");
+    assert!(before >= 6, "each promise must advance the position: {before}");
     // Waits until the last commit is acknowledged, so that the cluster knows the journal's position.
     let acknowledged = "select not exists (select from unanimo_promises)";
     let world = World { client, ..world };
     world.wait_until(acknowledged).await;
-    server.kill().unwrap();
+    // A killed server would leak its shared memory, because the next start finds it only through the data that is replaced here.
+    server.stop().unwrap();
     std::fs::remove_dir_all(&data).unwrap();
     std::fs::rename(&copy, &data).unwrap();
     server.restart().unwrap();
@@ -292,7 +292,7 @@ async fn assert_later_promise_keeps_record(
     let (tx, hash) = (transaction(1), RequestHash::NONE);
     let deadline = tokio::time::Instant::now() + TIMEOUT;
     while postgres.prepare(tx, take_seat(2)).await.is_err() {
-        assert!(tokio::time::Instant::now() < deadline, "the branch is locked");
+        assert!(tokio::time::Instant::now() < deadline, "branch still locked");
         tokio::time::sleep(std::time::Duration::from_millis(5)).await;
     }
     let promised = journal.promise(tx, hash, "other".into()).await;
@@ -546,8 +546,8 @@ async fn the_journal_emits_no_logical_wal_messages() {
     let read = "select count(*) filter (where data like 'table %'), count(*) filter (where data like 'message:%') \
                 from pg_logical_slot_peek_changes('reader', null, null)";
     let read = world.client.query_one(read, &[]).await.unwrap();
-    assert!(read.get::<_, i64>(0) > 0, "changes of tables");
-    assert_eq!(read.get::<_, i64>(1), 0, "messages");
+    assert!(read.get::<_, i64>(0) > 0, "the WAL has no table changes");
+    assert_eq!(read.get::<_, i64>(1), 0, "the WAL has logical messages");
 }
 
 /// The journals of a preparing and a reserving process of one participant, before their first heartbeat.

@@ -8,9 +8,10 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use unanimo_core::RequestHash;
 use unanimo_participant::shared_journal::Lookup;
-use unanimo_participant::{Bytes, Preparation, ResourceManager};
+use unanimo_participant::{Bytes, ResourceManager};
 use unanimo_postgres::PostgresOptions;
 
+use crate::cancelled_waits::try_vote;
 use crate::reservations::take_lamp;
 use crate::reserving_processes::{reserve, start_process};
 use crate::support::{World, commit, fresh_folder, take_seat, transaction, yes};
@@ -80,17 +81,6 @@ async fn a_shared_promise_survives_a_lost_reply() {
     assert!(matches!(found, Lookup::Promised { .. }), "{found:?}");
     manager.commit(transaction(1), Bytes::new()).await.unwrap();
     assert_eq!(world.lamps().await, (19, 1));
-}
-
-/// Requests a vote. Returns the redo if it is Yes.
-pub(crate) async fn try_vote(manager: &impl ResourceManager, number: u64, operation: Bytes) -> Option<Bytes> {
-    let Ok(Preparation::Yes { redo }) = manager.prepare(transaction(number), operation).await else {
-        return None;
-    };
-    match manager.vote(transaction(number), redo).await {
-        Ok(Preparation::Yes { redo }) => Some(redo),
-        _ => None,
-    }
 }
 
 /// The server defers a cancellation during a commit, and reports it after the commit, when it logs the statement's duration.

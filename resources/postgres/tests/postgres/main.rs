@@ -19,7 +19,7 @@ mod pooler;
 mod reservations;
 mod tls;
 
-// These modules run only with `tokio-postgres`.
+// These modules run only with `tokio-postgres`, except that `cancelled_waits` also runs with sqlx 0.9.
 mod all_rules_reserving;
 mod cancelled_waits;
 mod crashes;

@@ -20,7 +20,7 @@ async fn take_and_read(sql: &mut Sql, (seat, fails_fast): (i32, bool)) -> Result
     let (mut taking, mut reading) = (pin!(take(seat)), pin!(sql.query("select 1", &[])));
     assert!(taking.as_mut().now_or_never().is_none());
     assert!(reading.as_mut().now_or_never().is_none());
-    // Replies arrive in order, so both errors are ready after this one.
+    // Replies arrive in order, so both errors have arrived once this statement returns.
     sql.client().batch_execute("select 2").await.unwrap_err();
     if fails_fast {
         try_join(reading, taking).await?;

@@ -99,7 +99,8 @@ async fn leave_statements(world: &World) {
     // Prepares a statement to learn the driver's current statement number: one counter numbers the statements of all its connections.
     let own = world.client.prepare("select 1").await.unwrap();
     let own = format!("{own:?}");
-    let number: String = own.chars().filter(char::is_ascii_digit).take(9).collect();
+    let (_, rest) = own.split_once("name: \"s").unwrap();
+    let (number, _) = rest.split_once('"').unwrap();
     let first: u64 = number.parse().unwrap();
     let leave = format!(
         "do $$ begin for n in {first}..{} loop execute format('prepare s%s as select 1', n); end loop; \
@@ -204,7 +205,7 @@ async fn a_pooler_is_skipped_if_the_connection_string_also_names_a_server() {
     assert_eq!(world.taken().await, [1]);
 }
 
-/// `tokio-postgres` reports only the error of the last host, on which nothing listens.
+/// Nothing listens on the last host. Its connection error must not hide the refusal that identifies the first host as a pooler.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_last_of_two_poolers_may_be_down() {
     let (pooler, mut world) = Pooler::start("pooled_twice", "transaction").await;

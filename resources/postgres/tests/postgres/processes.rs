@@ -53,7 +53,7 @@ impl Process {
         manager: fn(Postgres) -> M,
     ) -> Self {
         let mut postgres = PostgresOptions::new(url, &options);
-        // As long as the cluster's voting timeout.
+        // Both timeouts equal the cluster's voting timeout.
         (postgres.operation_timeout, postgres.lock_timeout) = (10 * TIMEOUT, 10 * TIMEOUT);
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(1)
@@ -75,7 +75,7 @@ impl Process {
     async fn wait_until_registered(&self) {
         let deadline = tokio::time::Instant::now() + TIMEOUT;
         while !self.participant.statistics().registered {
-            assert!(tokio::time::Instant::now() < deadline, "not registered");
+            assert!(tokio::time::Instant::now() < deadline, "registration timed out");
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     }

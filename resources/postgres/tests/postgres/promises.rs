@@ -95,7 +95,7 @@ async fn without_a_free_connection_the_vote_is_busy() {
             if let Ok(Preparation::Yes { redo }) = waiting.prepare(transaction(1), take_seat(1)).await {
                 break redo;
             }
-            // A busy machine may need more than a second for the operation.
+            // Aborts and retries, because the operation may exceed its one-second timeout on a busy machine.
             waiting.abort(transaction(1), None).await.unwrap();
         };
         waiting.vote(transaction(1), redo).await.unwrap()

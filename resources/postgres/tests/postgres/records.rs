@@ -51,7 +51,10 @@ async fn a_promise_is_recorded_while_all_connections_for_commits_are_in_use() {
     });
     let recorded = "select exists (select from unanimo_promises)";
     world.wait_until(recorded).await;
-    assert!(!settling.is_finished(), "the second mark did not block");
+    assert!(
+        !settling.is_finished(),
+        "settle did not wait for the uncommitted mark"
+    );
     marks.commit().await.unwrap();
     let promised = promising.await.unwrap();
     assert!(matches!(promised, Ok(Promise::Yes(_))), "{promised:?}");
@@ -134,7 +137,7 @@ async fn a_dropped_statement_that_fails_leaves_the_record_of_another_process_alo
     one.prepare(tx, Bytes::from_static(b"1")).await.unwrap();
     let deadline = Instant::now() + TIMEOUT;
     while other.prepare(tx, take_seat(2)).await.is_err() {
-        assert!(Instant::now() < deadline, "the branch is locked");
+        assert!(Instant::now() < deadline, "branch still locked");
         sleep(Duration::from_millis(5)).await;
     }
     let promised = other_records.promise(tx, hash, "other".into()).await;
@@ -176,7 +179,7 @@ async fn list_open_promises(
         transaction(3)
     );
     let left = world.client.query_one(&left, &[]).await.unwrap();
-    assert!(left.get::<_, bool>(0), "the record of a committed transaction");
+    assert!(left.get::<_, bool>(0), "expected only the open promise's record");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -260,7 +263,7 @@ async fn retries_add_no_sessions_while_a_synchronous_standby_is_down() {
     let standby = AbsentStandby::require(&world.url).await;
     // Dropping the call discards its connection, as a timeout does.
     tokio::select! {
-        synced = journal.sync() => panic!("the commit has not waited: {synced:?}"),
+        synced = journal.sync() => panic!("the commit did not wait for the standby: {synced:?}"),
         () = world.wait_until(&one) => {}
     }
     let error = tokio::select! {

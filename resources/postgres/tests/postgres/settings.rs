@@ -136,7 +136,7 @@ async fn a_schema_that_the_role_may_not_use_is_named() {
     options.url = options.url.replace("postgres@", "no_usage@");
     let error = connect_error(options).await.to_string();
     assert!(
-        error.contains("may use no schema of its search_path (no_usage)"),
+        error.contains("has no usable schema in its search_path (no_usage)"),
         "{error}"
     );
 }

@@ -1,12 +1,16 @@
 //! Servers that neither answer nor close their connections.
 
 use std::net::TcpListener;
+use std::time::Duration;
 
+use futures::FutureExt as _;
 use tokio::net::TcpSocket;
+use tokio::time::{advance, pause};
+use unanimo_participant::ResourceManager as _;
 use unanimo_postgres::Postgres;
 
 use crate::silent_proxy::SilentProxy;
-use crate::support::{World, commit, take_seat, yes};
+use crate::support::{TIMEOUT, World, commit, take_seat, transaction, yes};
 
 #[tokio::test]
 async fn a_frozen_host_does_not_block_the_next_one() {
@@ -51,4 +55,26 @@ async fn dead_idle_connections_fail_no_operation() {
     proxy.silence_for_a_minute().await;
     commit(&postgres, 2, yes(&postgres, 2, take_seat(2)).await).await;
     assert_eq!(world.taken().await, [1, 2]);
+}
+
+/// The login cannot complete, because the test polls it only twice.
+#[tokio::test]
+async fn the_wait_for_a_connection_and_the_login_share_one_deadline() {
+    let world = World::new("one_deadline").await;
+    let mut options = world.options();
+    options.connections = 1;
+    let postgres = world.start_with(options).await;
+    pause();
+    let mut first = Box::pin(postgres.prepare(transaction(1), take_seat(1)));
+    let mut second = Box::pin(postgres.prepare(transaction(2), take_seat(2)));
+    assert!(first.as_mut().now_or_never().is_none());
+    assert!(second.as_mut().now_or_never().is_none());
+    advance(TIMEOUT - Duration::from_secs(1)).await;
+    // Closes the only connection, so the second operation has to log in.
+    drop(first);
+    assert!(second.as_mut().now_or_never().is_none());
+    advance(Duration::from_secs(2)).await;
+    let ended = second.now_or_never().expect("the call must end at its deadline");
+    let error = ended.unwrap_err().to_string();
+    assert!(error.contains("took longer than"), "{error}");
 }

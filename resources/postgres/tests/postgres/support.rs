@@ -205,7 +205,6 @@ impl World {
         postgres
     }
 
-    /// The seats that are taken.
     pub(crate) async fn taken(&self) -> Vec<i32> {
         let query = "select seat from seats order by seat";
         let rows = self.client.query(query, &[]).await.unwrap();

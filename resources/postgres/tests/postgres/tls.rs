@@ -134,8 +134,8 @@ async fn a_certificate_that_only_libpq_accepts_names_the_remedy() {
     let file = |name| server.folder().join(name).display().to_string();
     let own_root = format!("verify-full&sslrootcert={}", file("authority.crt"));
     for (certificate, mode, kind) in [
-        ("version1.crt", "require", "of X.509 version 1"),
-        ("authority.crt", &own_root, "that of a certificate authority"),
+        ("version1.crt", "require", "an X.509 version 1 certificate"),
+        ("authority.crt", &own_root, "a CA certificate"),
     ] {
         let certificate = file(certificate);
         for (name, value) in [
