@@ -107,7 +107,7 @@ pub(crate) async fn check(
         add("innodb_flush_log_at_trx_commit", flush.to_string(), remedy);
     }
     if has_binlog && sync_binlog != 1 {
-        let remedy = "after a power failure the server rolls back transactions that are missing in the binary log. Run `set global \
+        let remedy = "after a power failure the server rolls back transactions that are missing from the binary log. Run `set global \
                       sync_binlog = 1`, and set it in the server's configuration";
         add("sync_binlog", sync_binlog.to_string(), remedy);
     }
@@ -117,7 +117,7 @@ pub(crate) async fn check(
         add("binlog_format", format, remedy);
     }
     if is_read_only {
-        let remedy = "the server refuses changes, and is probably a replica. Name the primary";
+        let remedy = "the server refuses changes, and is probably a replica. Connect to the primary";
         add("read_only", "1".to_owned(), remedy);
     }
     if max_connections < connections {
@@ -216,7 +216,7 @@ async fn warn_of_replication(connection: &mut Conn) -> Result<(), ServerError> {
     if found.is_some_and(|(_, running)| running != "0") {
         tracing::warn!(
             "the server replicates from another server: if it is a replica of this database, commits will be missing on the \
-             primary. Name the primary, and run `set global read_only = 1` on its replicas"
+             primary. Connect to the primary, and run `set global read_only = 1` on its replicas"
         );
     }
     Ok(())

@@ -56,7 +56,7 @@ impl Connector {
         Ok((self.target.connect_with(&settings).await?, key))
     }
 
-    /// Ends a session through another connection. Returns an error if it has ended already.
+    /// Kills a session from a new connection. Returns an error if the session has already ended.
     pub async fn kill(&self, key: SessionKey) -> Result<(), BoxError> {
         let mut connection = self.target.connect().await?;
         let kill = format!("kill is_used_lock({})", key.lock());

@@ -1,12 +1,13 @@
 //! Options of the adapter, derived from those of the participant.
 
+use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use unanimo_participant::{ClusterId, ParticipantId, ParticipantOptions};
 
 /// Settings for the database of a participant. Start from [`MariaDbOptions::new`] and change fields.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct MariaDbOptions {
     /// The connection string: `mariadb://user:password@host:port/database`, or with `mysql:`. `?socket=/path` names a Unix socket.
     ///
@@ -31,7 +32,7 @@ pub struct MariaDbOptions {
     /// retry may succeed. Default 1 s. It should be short, because no database detects a deadlock between two services.
     pub lock_timeout: Duration,
     /// Maximum duration of a transaction's operation, including the wait for a connection. Default 10 s. Holds have a fixed timeout of
-    /// 30 s, and a fixed lock timeout of 10 s.
+    /// 30 s, and a fixed lock timeout of 10 s. A login in progress is not interrupted: each of its steps may take 5 s.
     pub operation_timeout: Duration,
     /// Idle timeout for the SQL transaction of an interactive transaction, in whole seconds. After it the server rolls back, even if the
     /// service hangs. Default: the participant's [`joined_for_at_most`](ParticipantOptions::joined_for_at_most) plus ten seconds.
@@ -61,5 +62,38 @@ impl MariaDbOptions {
             password_file: None,
             sweep_pause: Duration::from_secs(10),
         }
+    }
+}
+
+impl fmt::Debug for MariaDbOptions {
+    /// The URL is left out, because it may contain a password.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("MariaDbOptions")
+            .field("issuers", &self.issuers)
+            .field("cluster", &self.cluster)
+            .field("participant", &self.participant)
+            .field("shares_journal", &self.shares_journal)
+            .field("connections", &self.connections)
+            .field("finishing_connections", &self.finishing_connections)
+            .field("lock_timeout", &self.lock_timeout)
+            .field("operation_timeout", &self.operation_timeout)
+            .field("idle_timeout", &self.idle_timeout)
+            .field("password_file", &self.password_file)
+            .field("sweep_pause", &self.sweep_pause)
+            .finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn debug_output_omits_the_mariadb_password() {
+        let (cluster, name) = ("test".parse().unwrap(), "orders".parse().unwrap());
+        let participant = ParticipantOptions::without_folder(cluster, name, "127.0.0.1:9", ["127.0.0.1:9"]);
+        let options = MariaDbOptions::new("mariadb://a:secret@db.example/shop", &participant);
+        let text = format!("{options:?}");
+        assert!(text.contains("orders") && !text.contains("secret"), "{text}");
     }
 }

@@ -224,7 +224,7 @@ impl<R: Reservation> Reservations<R> {
             session.end();
             return Ok(true);
         };
-        // Rolled back immediately, because the next attempt needs the rows.
+        // Rolled back immediately, to release the row locks for the next attempt.
         database.roll_back(session, ROLLBACK).await?;
         match failure {
             // The caller then reads the reservation's row, which shows whether a commit without a reply took effect.
@@ -246,7 +246,7 @@ impl<R: Reservation> Reservations<R> {
         {
             let applied = self.apply(&session, transaction, end, operation.as_deref());
             if let Err(failure) = with_timeout(applied).await? {
-                // Rolled back immediately, because the next attempt needs the rows.
+                // Rolled back immediately, to release the row locks for the next attempt.
                 self.database.roll_back(session, ROLLBACK).await?;
                 return Err(failure.into());
             }
@@ -257,8 +257,8 @@ impl<R: Reservation> Reservations<R> {
             None => try_with_timeout(session.run("commit")).await?,
         }
         session.end();
-        // An earlier attempt may have cancelled the reservation with a commit that is not durable yet. With a shared journal any process
-        // ends a reservation that a crash brings back.
+        // An earlier attempt may have cancelled the reservation with a commit that is not durable yet. A shared journal needs no flush: if
+        // a server crash brings the reservation back, any process can cancel it again.
         if matches!((end, &found), (End::Cancel, None)) && !self.database.names().shares_journal {
             self.database.flush().await?;
         }

@@ -24,7 +24,7 @@ pub(crate) trait PromiseSource: Send + Sync + 'static {
     /// The promises that the server has.
     fn list(&self) -> impl Future<Output = Result<Vec<TransactionId>, ResourceError>> + Send;
 
-    /// Those of them that this run has made, and that only it can end.
+    /// The promises at the server that this run has made and no other process can end.
     fn list_own(&self) -> impl Future<Output = Result<Vec<TransactionId>, ResourceError>> + Send;
 }
 
@@ -80,21 +80,22 @@ impl PromiseSource for XaBranches {
 }
 
 /// Spawns a task that sweeps until `source` is dropped.
-pub(crate) fn spawn_sweeps(source: &Arc<impl PromiseSource>, pause: Duration) {
+pub(crate) fn spawn_sweeps(source: &Arc<impl PromiseSource>, interval: Duration) {
     let metrics = Metrics::new(&source.database().names().participant);
     let source = Arc::downgrade(source);
     tokio::spawn(async move {
         let ages = PromiseAges::default();
         loop {
-            tokio::time::sleep(pause).await;
+            tokio::time::sleep(interval).await;
             let Some(source) = source.upgrade() else {
                 return;
             };
-            // Until the participant has started, another process may own the data folder. A query would kill that process's connections.
+            // Until the participant has started, another process may own the data folder. A query would trigger the takeover, which would
+            // kill that process's connections.
             if source.database().has_taken_over() {
                 let participant = &source.database().names().participant;
                 let check = || check_promises(&*source, &metrics, &ages);
-                sweep(participant, pause, source.abort_interrupted(), check).await;
+                sweep(participant, interval, source.abort_interrupted(), check).await;
             }
         }
     });
@@ -126,7 +127,7 @@ async fn check_promises(
 struct PromiseAges(Mutex<BTreeMap<TransactionId, Instant>>);
 
 impl PromiseAges {
-    /// Keeps the listed promises, and returns the age of the oldest, or zero.
+    /// Tracks exactly the listed promises, and returns the age of the oldest, or zero.
     fn update(&self, listed: &BTreeSet<TransactionId>) -> Duration {
         let now = Instant::now();
         let mut first_listed = self.0.lock().unwrap_or_else(PoisonError::into_inner);

@@ -52,7 +52,6 @@ pub(crate) fn bytes_literal(bytes: &[u8]) -> String {
     format!("x'{}'", hex::encode(bytes))
 }
 
-/// Adds a mark.
 pub(crate) fn insert_mark(names: &Names, transaction: TransactionId) -> String {
     let (participant, incarnation) = (names.owner(), names.incarnation);
     format!("insert into {TABLE} values ('{participant}', '{transaction}', '{incarnation}', null, 1)")
@@ -99,7 +98,7 @@ pub(crate) fn insert_placeholder(names: &Names) -> String {
     format!("insert ignore into {TABLE} values ('{participant}', '{incarnation}', '{incarnation}', null, 1)")
 }
 
-/// Changes another mark that belongs to no transaction, so that the commit has to flush the log. Connections use different
+/// Upserts a dummy mark that belongs to no transaction, so that the commit has to flush the log. Connections use different
 /// rows, because with a binary log a row stays locked during the flush, which would rule out group commit.
 pub(crate) fn touch(names: &Names) -> String {
     let (participant, incarnation) = (names.owner(), names.incarnation);

@@ -111,7 +111,7 @@ impl Xa {
         let (sender, mut read) = oneshot::channel();
         let ticket = self.handlers.insert(Box::new(|sql| {
             Box::pin(async move {
-                // Fails if the call was cancelled, which does not matter.
+                // The send fails only if the caller was cancelled and needs no result.
                 let _ = sender.send(queries(sql).await?);
                 Ok(Vote::Yes)
             })

@@ -128,7 +128,7 @@ impl XaBranches {
             self.end_on_other_connection(transaction, "commit", &branch)
                 .await?;
             // If the branch is missing, an earlier call has committed it, or it was rolled back by hand. An OK does not prove the commit
-            // either, because a proxy may have reset the connection that prepared the branch. So the mark decides.
+            // either, because a proxy may have reset the connection that prepared the branch. So only the mark proves the commit.
             if !self.database.keep_mark(transaction).await? {
                 self.database.branches().remove(transaction);
                 return Err(ResourceError::promise_lost(format!(
@@ -193,7 +193,7 @@ impl XaBranches {
         session: Session,
     ) -> Result<(), ResourceError> {
         let xa_id = self.xa_id(transaction);
-        // Fails if a deadlock has ended the branch.
+        // Ignores the error: `XA END` fails if a deadlock has ended the branch, and the rollback still has to run.
         let _ = with_timeout(session.run(&format!("xa end {xa_id}"))).await;
         self.database
             .roll_back(session, &format!("xa rollback {xa_id}"))
@@ -214,7 +214,7 @@ impl XaBranches {
         false
     }
 
-    /// Ends a branch on another connection, if the server has it. Returns once its rows are free.
+    /// Ends a branch, if it exists, on a connection that did not prepare it. Returns once the branch's row locks are released.
     async fn end_on_other_connection(
         &self,
         transaction: TransactionId,

@@ -24,7 +24,7 @@ use crate::names::{Incarnation, Names};
 use crate::options::MariaDbOptions;
 use crate::table;
 
-/// Replaces longer timeouts: the server accepts a year at most, and `Duration::MAX` overflows an instant.
+/// Upper limit for configured timeouts: the server accepts a year at most, and `Duration::MAX` overflows an instant.
 const MAX_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
 
 /// Maximum marks that one statement deletes.
@@ -74,7 +74,7 @@ impl Database {
         );
         // Without autocommit, the server refuses to end an XA branch that another connection has prepared.
         let autocommit = u8::from(matches!(promises, Promises::Prepared));
-        // The idle timeout releases the rows if this machine fails. Holds keep the server's isolation level, because they run the same
+        // The idle timeout releases the row locks if this machine fails. Holds keep the server's isolation level, because they run the same
         // `reserve` as operations, which may rely on gap locks.
         let holds = format!(
             "set autocommit = {autocommit}, innodb_lock_wait_timeout = 10, lock_wait_timeout = 10, idle_transaction_timeout = {}",
@@ -160,7 +160,9 @@ impl Database {
         let start = start.into();
         self.take_over().await?;
         loop {
-            let lease = match self.operations.take(self.operation_timeout).await {
+            // The deadline does not interrupt a login: the server blocks a host after `max_connect_errors` interrupted handshakes.
+            let remaining = deadline.saturating_duration_since(Instant::now());
+            let lease = match self.operations.take(remaining).await {
                 Ok(lease) => lease,
                 Err(NoConnection::Busy) => return Ok(None),
                 Err(NoConnection::Failed(error)) => return Err(ResourceError::unavailable(error)),
@@ -305,7 +307,7 @@ impl Database {
         self.names.shares_journal || self.earlier_runs.has_taken_over()
     }
 
-    /// Ends a connection of this run.
+    /// Kills a connection of this run, and waits until the server has rolled back its open transaction.
     pub(crate) async fn end_connection(&self, connection: u32) -> Result<(), ResourceError> {
         end_connections(&self.target, &self.names, Some(connection)).await
     }

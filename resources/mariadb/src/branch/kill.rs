@@ -13,7 +13,7 @@ use crate::connections::deadline::{TIMEOUT, unavailable, with_timeout};
 use crate::connections::failure::code;
 use crate::names::{Names, lock_numbers};
 
-/// There is no connection with this id.
+/// The server's error code for a `KILL` of an unknown connection id.
 const NO_CONNECTION: u16 = 1094;
 
 /// Kills one connection, or all of the participant's connections, and waits until the server has rolled back their transactions.
@@ -29,7 +29,7 @@ pub(super) async fn end_connections(
         "select distinct is_used_lock({names}) from {} where is_used_lock({names}) is not null",
         lock_numbers()
     );
-    // A connection that is committing ends only after its fsync.
+    // The timeout allows for a slow disk, because a connection that is committing ends only after its fsync.
     let deadline = Instant::now() + TIMEOUT;
     let mut killed = Vec::new();
     loop {
@@ -44,7 +44,7 @@ pub(super) async fn end_connections(
         if left.is_empty() {
             let ended = only.map_or(killed, |only| vec![only]);
             wait_until_closed(&mut connection, &ended).await?;
-            // A failed disconnect does not matter.
+            // Ignores a failed disconnect, because the socket closes either way.
             let _ = connection.disconnect().await;
             // Waits for the second step of the detach (see the `closing` module), because the ended connections may have prepared XA
             // branches.

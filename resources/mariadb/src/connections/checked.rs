@@ -20,7 +20,8 @@ pub struct CheckedConnection {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Replies {
     InSync,
-    /// The service has had the connection. The driver's flag for a cancelled statement is no proof then: the next statement clears it.
+    /// The service has borrowed the connection, and may have cancelled a statement. The driver's cancellation flag cannot rule that out,
+    /// because the next statement clears the flag.
     Unconfirmed,
     Lagging,
 }
@@ -71,8 +72,8 @@ impl CheckedConnection {
         self.confirm(was_open, reply).await
     }
 
-    /// Returns the reply if it is the library's own. A reply that ends the open transaction needs no echo, because a service must not end
-    /// that transaction. So most commits and rollbacks take no further round trip, but `XA END` and `XA PREPARE` do.
+    /// Returns the reply if it belongs to the library's statement. A reply that ends the open transaction needs no echo query, because a
+    /// service must not end that transaction. So most commits and rollbacks take no further round trip, but `XA END` and `XA PREPARE` do.
     async fn confirm<T>(&mut self, was_open: Option<bool>, reply: Result<T, Error>) -> Result<T, Error> {
         if self.connection.is_disconnected() {
             return reply;
@@ -84,7 +85,7 @@ impl CheckedConnection {
         reply
     }
 
-    /// Fails if the replies lag. Takes a round trip if the service has had the connection since the last check.
+    /// Fails if the replies lag. Takes a round trip if the service has borrowed the connection since the last check.
     pub async fn check_replies(&mut self) -> Result<(), Error> {
         if self.replies == Replies::Unconfirmed && self.is_usable() {
             self.replies = match self.returns_echo().await {
@@ -101,7 +102,7 @@ impl CheckedConnection {
         Some(status.contains(StatusFlags::SERVER_STATUS_IN_TRANS))
     }
 
-    /// Whether a query for a random number returns it.
+    /// The echo query: selects a random number, and checks that the reply contains that number.
     async fn returns_echo(&mut self) -> bool {
         let number: u64 = rand::random();
         // The cast and the limit override a `character_set_results` and a `sql_select_limit` that the service may have set.
@@ -117,7 +118,6 @@ impl CheckedConnection {
         (self.replies == Replies::InSync && self.is_usable()).then_some(self.connection)
     }
 
-    /// Closes the connection.
     pub(crate) async fn close(self) {
         // A failed disconnect does not matter: the server notices the closed connection.
         let _ = self.connection.disconnect().await;

@@ -167,7 +167,7 @@ pub(crate) fn code(error: &mysql_async::Error) -> Option<u16> {
 mod tests {
     use super::*;
 
-    /// The library commits a reservation with a prepared statement.
+    /// A commit can reach the server's limit, because the library commits a reservation with a prepared statement.
     #[test]
     fn too_many_prepared_statements_is_a_retryable_failure() {
         let error = mysql_async::Error::Server(ServerError {

@@ -130,7 +130,6 @@ impl Lease {
         drop(self.permit);
     }
 
-    /// Closes the connection.
     pub(crate) async fn close(self) {
         if let Some(connection) = Arc::into_inner(self.connection) {
             connection.into_inner().close().await;

@@ -51,8 +51,8 @@ pub(crate) fn tls(opts: &Opts, url: &str, issuers: Option<&Path>) -> Result<Opti
             .with_danger_accept_invalid_certs(has("verify_ca=false"))
             .with_danger_skip_domain_validation(has("verify_identity=false"))
     });
-    // The driver recognises a wrong name by the text `NotValidForName` in the error, but rustls has reworded that error. It still quotes the
-    // expected name, so expecting this one makes the driver skip the check of the name, and no other check.
+    // The driver recognises a wrong name by the text `NotValidForName` in the error, but rustls has reworded that error. The error still
+    // quotes the expected name, so expecting the host name `NotValidForName` makes the driver skip the name check, and no other check.
     let is_any_name = chosen.skip_domain_validation() && !chosen.accept_invalid_certs();
     let chosen = chosen.with_danger_tls_hostname_override(is_any_name.then_some("NotValidForName"));
     let chosen = match issuers {
@@ -61,6 +61,8 @@ pub(crate) fn tls(opts: &Opts, url: &str, issuers: Option<&Path>) -> Result<Opti
             // `Target::connect` adds the certificates.
             chosen
         }
+        // The driver needs some CA certificates even if it checks none; its built-in ones suffice.
+        None if chosen.accept_invalid_certs() => return Ok(Some(chosen.with_disable_built_in_roots(false))),
         None => chosen.with_root_certs(
             system_roots()?
                 .into_iter()
@@ -73,7 +75,7 @@ pub(crate) fn tls(opts: &Opts, url: &str, issuers: Option<&Path>) -> Result<Opti
 
 #[allow(
     deprecated,
-    reason = "it has no post-quantum key exchange, and neither do MariaDB's usual servers"
+    reason = "ring has no post-quantum key exchange, and neither do MariaDB's usual servers"
 )]
 fn ring() -> CryptoProvider {
     rustls::crypto::ring::default_provider()
@@ -164,5 +166,13 @@ mod tests {
             let skipped = (chosen.skip_domain_validation(), chosen.accept_invalid_certs());
             assert_eq!(skipped, expected, "{url}");
         }
+    }
+
+    #[test]
+    fn an_unchecked_certificate_needs_no_system_trust_store() {
+        let url = "mysql://a:b@db.example/shop?verify_ca=false";
+        let chosen = tls(&Opts::from_url(url).unwrap(), url, None).unwrap().unwrap();
+        assert!(chosen.root_certs().is_empty());
+        assert!(!chosen.disable_built_in_roots());
     }
 }

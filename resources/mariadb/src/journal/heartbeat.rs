@@ -28,7 +28,7 @@ pub(super) struct HeartbeatConnection {
 type Process = (String, String, u64, bool, bool);
 
 impl Journal {
-    /// Sends a heartbeat, and reads the state that all processes share. Begins a generation if the latest one has no living process.
+    /// Sends a heartbeat, and reads the state that all processes share. Begins a generation if the latest one has no live process.
     pub(crate) async fn read_shared_state(
         &self,
         target: &Target,

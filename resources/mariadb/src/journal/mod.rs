@@ -22,7 +22,7 @@
 //!   earlier promise whose commit was in progress. The Commit of that promise finds no reservation, which raises an alarm. Once the
 //!   transaction is closed, a process that did not make the promise acknowledges the Commit without an effect.
 //! - **A dump that is loaded into the running server** makes positions repeat. The processes detect this and exit.
-//! - **A suspended process** finds, when it continues, that its generation has ended, or that the transaction has a row or is closed.
+//! - **A suspended process** finds, when it resumes, that its generation has ended, or that the transaction has a row or is closed.
 
 mod heartbeat;
 pub(crate) mod tables;

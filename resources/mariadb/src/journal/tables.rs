@@ -20,7 +20,7 @@ const PARTICIPANTS: &str = "create table if not exists unanimo_participants (
     closed_below char(36) character set ascii collate ascii_bin
 ) engine = InnoDB";
 
-/// A row for each living process, with its generation.
+/// A row for each live process, with its generation.
 const PROCESSES: &str = "create table if not exists unanimo_processes (
     participant varchar(129) character set ascii collate ascii_bin not null,
     session char(17) character set ascii collate ascii_bin not null,
@@ -92,7 +92,7 @@ pub(super) fn processes(names: &Names) -> String {
     )
 }
 
-/// The connection that holds a lock of this participant; null if it is free.
+/// The connection that holds a lock of this participant; null if the lock is free.
 fn holder(names: &Names, lock: &str) -> String {
     format!("is_used_lock(concat('{}', {lock}))", names.processes())
 }
@@ -128,7 +128,7 @@ pub(super) fn leave(names: &Names, session: &str) -> String {
     )
 }
 
-/// Stores that the cluster has confirmed the generation.
+/// Records that the cluster has confirmed the generation.
 pub(crate) fn confirm(names: &Names, generation: Generation, identity: Option<ClusterIdentity>) -> String {
     let identity = identity.map_or("null".to_owned(), |identity| format!("'{identity}'"));
     format!(
@@ -226,8 +226,9 @@ fn is_current(liveness: &LivenessLock) -> String {
 pub(crate) fn find(names: &Names, transaction: TransactionId, liveness: &LivenessLock) -> String {
     format!(
         "set @unanimo_holder = is_used_lock('{}'); \
-         select {}, closed_below, @unanimo_holder is not null, promise.position, waiting_since is not null, is_committed, request, record, \
-         {IS_READ_ONLY} from unanimo_participants journal left join unanimo_promises promise \
+         select {} as is_current, closed_below, @unanimo_holder is not null as is_locked, promise.position, \
+         waiting_since is not null as is_waiting, is_committed, request, record, {IS_READ_ONLY} as is_read_only \
+         from unanimo_participants journal left join unanimo_promises promise \
          on promise.participant = journal.participant and transaction = '{transaction}' where journal.{}; commit",
         names.branch_lock(transaction),
         is_current(liveness),

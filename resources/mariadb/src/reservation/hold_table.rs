@@ -76,7 +76,8 @@ pub(super) fn delete(names: &Names, hold: &HoldId) -> String {
     format!("delete from {TABLE} where {}", row_filter(names, hold))
 }
 
-/// Makes the commit of the SQL transaction flush the log, without a visible change. The row's id is not valid for a hold.
+/// Makes the commit of the SQL transaction flush the log, without a visible change. The temporary row has an invalid hold id, so it cannot
+/// collide with a hold.
 pub(super) fn touch(names: &Names) -> String {
     let (participant, hold) = (names.owner(), "concat(' ', connection_id())");
     format!(

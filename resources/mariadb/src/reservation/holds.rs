@@ -145,7 +145,7 @@ impl<R: Reservation> Holds<R> {
 
 impl<R: Reservation> Reservations<R> {
     /// Enables holds: reservations for customers before there is a transaction. Creates the table `unanimo_holds` if it is missing, and
-    /// starts to release expired holds.
+    /// starts the sweep that releases expired holds.
     ///
     /// # Errors
     ///
@@ -156,7 +156,7 @@ impl<R: Reservation> Reservations<R> {
             let mut connection = self.database.target().connect().await.map_err(unavailable)?;
             let created = create_table(&mut connection, hold_table::TABLE, hold_table::CREATE);
             with_check_timeout(created).await.map_err(unavailable)?;
-            // A failed disconnect does not matter.
+            // Ignores a failed disconnect, because the table exists and this connection is not used again.
             let _ = connection.disconnect().await;
             let (database, service) = (Arc::downgrade(&self.database), Arc::clone(&self.service));
             let search = move |database| {

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use mysql_async::Params;
-use mysql_async::Row;
+use mysql_async::prelude::FromValue;
+use mysql_async::{Params, Row};
 use tokio::time::{Instant, sleep, timeout};
 use unanimo_core::table::{ClusterIdentity, Witness};
 use unanimo_core::{BUSY, Generation, Position, RequestHash};
@@ -35,6 +35,7 @@ struct JournalEntry {
     closed: Option<TransactionId>,
     /// Whether a connection holds the transaction's branch lock.
     is_locked: bool,
+    is_read_only: bool,
     /// None if no process has promised the transaction.
     promise: Option<PromiseState>,
 }
@@ -342,47 +343,17 @@ impl ReservationJournal {
         transaction: TransactionId,
         liveness: &LivenessLock,
     ) -> Result<JournalEntry, ResourceError> {
-        type Columns = (
-            bool,
-            Option<String>,
-            bool,
-            Option<u64>,
-            Option<bool>,
-            Option<bool>,
-            Option<Vec<u8>>,
-            Option<Vec<u8>>,
-            bool,
-        );
         let find = tables::find(self.database.names(), transaction, liveness);
-        let rows: Vec<Columns> = self.database.execute(&find).await?;
-        let found = rows.into_iter().next().ok_or_else(unregistered)?;
-        let (is_current, closed, is_locked, position, is_waiting, is_committed, request, record, is_demoted) =
-            found;
+        let rows: Vec<Row> = self.database.execute(&find).await?;
+        let entry = JournalEntry::parse(rows.first().ok_or_else(unregistered)?)?;
         // A demoted primary keeps the liveness lock, but may lack the promises of its successor, which only a new connection can reach.
-        if is_demoted {
+        if entry.is_read_only {
             self.database.close_idle_connections();
             return Err(unavailable(
                 "the server is read-only: it may be a replica or a demoted primary",
             ));
         }
-        let promise = position.map(|position| match (is_waiting, is_committed) {
-            (Some(true), _) => PromiseState::Waiting {
-                position: Position(position),
-                record: record.unwrap_or_default().into(),
-            },
-            (_, Some(true)) => PromiseState::Committed {
-                request: request
-                    .and_then(|hash| hash.try_into().ok())
-                    .map_or(RequestHash::NONE, RequestHash::from_bytes),
-            },
-            _ => PromiseState::Cancelled,
-        });
-        Ok(JournalEntry {
-            is_current,
-            closed: closed.and_then(|closed| closed.parse().ok()),
-            is_locked,
-            promise,
-        })
+        Ok(entry)
     }
 
     /// The address of the other process that holds the branch lock. None if the holder is this process or a dead process. Kills the
@@ -442,9 +413,40 @@ impl ReservationJournal {
 }
 
 impl JournalEntry {
+    /// Parses the row of [`tables::find`].
+    fn parse(row: &Row) -> Result<Self, ResourceError> {
+        let bytes = |name: &str| column::<Option<Vec<u8>>>(row, name).map(Option::unwrap_or_default);
+        let promise = match column::<Option<u64>>(row, "position")? {
+            None => None,
+            Some(position) if column::<bool>(row, "is_waiting")? => Some(PromiseState::Waiting {
+                position: Position(position),
+                record: bytes("record")?.into(),
+            }),
+            Some(_) if column::<bool>(row, "is_committed")? => Some(PromiseState::Committed {
+                request: bytes("request")?
+                    .try_into()
+                    .map_or(RequestHash::NONE, RequestHash::from_bytes),
+            }),
+            Some(_) => Some(PromiseState::Cancelled),
+        };
+        let closed: Option<String> = column(row, "closed_below")?;
+        Ok(Self {
+            is_current: column(row, "is_current")?,
+            closed: closed.and_then(|closed| closed.parse().ok()),
+            is_locked: column(row, "is_locked")?,
+            is_read_only: column(row, "is_read_only")?,
+            promise,
+        })
+    }
+
     fn is_closed(&self, transaction: TransactionId) -> bool {
         self.closed.is_some_and(|closed| transaction < closed)
     }
+}
+
+fn column<T: FromValue>(row: &Row, name: &str) -> Result<T, ResourceError> {
+    let value = row.get_opt(name).and_then(Result::ok);
+    value.ok_or_else(|| ResourceError::unavailable(format!("cannot read the journal's column {name}")))
 }
 
 fn unregistered() -> ResourceError {

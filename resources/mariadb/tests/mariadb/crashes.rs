@@ -118,7 +118,7 @@ async fn an_abort_survives_a_crash_of_the_server() {
     let world = World::at(&server.url(""), "aborted").await;
     for is_detached in [false, true] {
         let mut xa = world.xa().await;
-        // The first abort of a run inserts the row that later ones change.
+        // Aborts another branch first: a run's first flush inserts a dummy mark, whereas later flushes update it.
         let earlier = yes(&xa, 2, take_lamp()).await;
         abort(&xa, 2, Some(earlier)).await;
         let redo = yes(&xa, 1, take_lamp()).await;
@@ -217,7 +217,7 @@ async fn assert_each_step_is_durable<M: ResourceManager>(
     server.restart().unwrap();
     let manager = start().await;
     assert_eq!(manager.prepared().await.unwrap().len(), 0);
-    // The run that has made a promise commits it with other statements.
+    // Covers the fast path: a run commits its own promise with different statements than a later run would use.
     commit(&manager, 2, yes(&manager, 2, take_lamp()).await).await;
     server.restart().unwrap();
 }

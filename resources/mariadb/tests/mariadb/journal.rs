@@ -58,7 +58,7 @@ async fn a_stale_database_backup_is_refused() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_promise_outlives_a_restart_of_the_server() {
-    // With a binary log, which the server also has to recover.
+    // Enables the binary log, so that the restart has to recover that log too.
     let mut server = start_server(&[
         ("log-bin", "log"),
         ("binlog-format", "mixed"),

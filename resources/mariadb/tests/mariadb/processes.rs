@@ -26,7 +26,7 @@ impl Process {
         let process = Self::start_unregistered(url, options).await;
         let deadline = tokio::time::Instant::now() + TIMEOUT;
         while !process.participant.statistics().registered {
-            assert!(tokio::time::Instant::now() < deadline, "not registered");
+            assert!(tokio::time::Instant::now() < deadline, "registration timed out");
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
         process
@@ -35,7 +35,7 @@ impl Process {
     /// Starts a process without waiting for the cluster.
     pub(crate) async fn start_unregistered(url: &str, options: ParticipantOptions) -> Self {
         let mut database = MariaDbOptions::new(url, &options);
-        // As long as the cluster's voting timeout.
+        // Both timeouts equal the cluster's voting timeout.
         (database.operation_timeout, database.lock_timeout) = (10 * TIMEOUT, 10 * TIMEOUT);
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(1)

@@ -200,7 +200,7 @@ async fn a_reservation_that_was_deleted_by_hand_is_reported_as_lost() {
     let error = manager.commit(transaction(1), redo).await.unwrap_err();
     assert!(matches!(error, ResourceError::Failed { .. }));
     assert!(error.to_string().starts_with("a promise is lost"), "{error}");
-    assert_eq!(world.lamps().await, (19, 0), "nothing is confirmed");
+    assert_eq!(world.lamps().await, (19, 0), "a lost reservation was confirmed");
 }
 
 #[tokio::test]
@@ -265,8 +265,8 @@ async fn an_interrupted_commit_confirms_once() {
     assert_eq!(world.lamps().await, (18, 2));
 }
 
-/// A trigger that makes a reservation and its first commit sleep, because both insert into this table.
-/// Delays the rows of transactions, but not the placeholder marks, whose `transaction` is shorter.
+/// A trigger that makes a reservation and its first commit sleep, because both insert into `unanimo_branches`. Skips the placeholder marks,
+/// whose `transaction` is shorter.
 const SLOW_INSERTS: &str = "create trigger slow before insert on unanimo_branches for each row do sleep(if(length(new.transaction) = 36, 600, 0))";
 
 /// Interrupts the statement that sleeps.

@@ -279,7 +279,7 @@ async fn a_suspended_process_is_fenced_off() {
     let suspended = ReservingProcess::start(&world, "127.0.0.1:1").await;
     let other = ReservingProcess::start(&world, "127.0.0.1:2").await;
     suspended.hold(1).await;
-    // Living processes send a heartbeat every second.
+    // Live processes send a heartbeat every second.
     let deadline = Instant::now() + TIMEOUT;
     while other.journal.heartbeat("127.0.0.1:2").await.unwrap().addresses != ["127.0.0.1:2"] {
         assert!(Instant::now() < deadline, "the suspended process is still listed");

@@ -224,7 +224,7 @@ async fn a_changed_password_needs_no_restart() {
     let connections = "select id from information_schema.processlist where user = 'password_user'";
     let mut killing = world.connect().await;
     for id in world.rows::<i64>(connections).await {
-        // Fails if the connection has just ended.
+        // Ignores the error, because the connection may have just ended.
         let _ = killing.query_drop(format!("kill {id}")).await;
     }
     // Only the second attempt's error is checked, because the first may come from a closed connection.
@@ -355,7 +355,7 @@ async fn idle_connections_do_not_starve_commits_at_the_user_limit() {
     let connections = "select id from information_schema.processlist where user = 'limited'";
     let mut killing = world.connect().await;
     for id in world.rows::<i64>(connections).await {
-        // Fails if the connection has just ended.
+        // Ignores the error, because the connection may have just ended.
         let _ = killing.query_drop(format!("kill {id}")).await;
     }
     let redo = yes(&manager, 1, take_lamp()).await;
@@ -386,7 +386,7 @@ async fn the_url_may_have_an_ipv6_address() {
     connect_with_retry(|| MariaDb::connect_with(options.clone())).await;
 }
 
-/// Greets a client, and asks it to switch to `ed25519`, as a server does for such an account.
+/// Sends the handshake, and requests a switch to the `ed25519` authentication plugin, as a server does for an account that uses it.
 async fn ask_for_ed25519(mut client: TcpStream) -> std::io::Result<()> {
     let greeting = b"\x0a5.5.5-10.11.19-MariaDB\0\x01\0\0\0aaaaaaaa\0\xfe\xf7\x2d\x02\0\xff\x81\x15\
                      \0\0\0\0\0\0\0\0\0\0bbbbbbbbbbbb\0mysql_native_password\0";

@@ -57,8 +57,8 @@ pub(crate) const HANG: &str = "hang";
 
 /// A script entry that drops the future of a statement before its reply.
 pub(crate) const CANCEL: &str = "cancel";
-/// The start of a script entry that is like [`CANCEL`], and then runs the rest of the entry through the same borrow of the connection,
-/// which clears the driver's flag.
+/// A prefix for a script entry: drops a statement like [`CANCEL`], and then runs the rest of the entry through the same borrow of the
+/// connection. The second statement clears the driver's flag for a cancelled statement.
 pub(crate) const CANCEL_THEN: &str = "cancel, then ";
 /// A script entry that fails unless the previous statement has changed one row.
 pub(crate) const EXPECT_ONE_ROW: &str = "expect one row";
@@ -191,7 +191,7 @@ impl World {
     pub(crate) fn options(&self) -> MariaDbOptions {
         let mut options = MariaDbOptions::new(&self.url, &self.participant());
         (options.operation_timeout, options.lock_timeout) = (TIMEOUT, TIMEOUT);
-        // The long pause disables sweeps, unless a test shortens it.
+        // The long interval disables sweeps, unless a test shortens it.
         options.sweep_pause = Duration::from_secs(3600);
         options
     }
@@ -274,7 +274,7 @@ pub(crate) async fn vote(manager: &impl ResourceManager, number: u64, operation:
     }
 }
 
-/// The redo of a Yes.
+/// Expects a Yes vote, and returns its redo.
 pub(crate) async fn yes(manager: &impl ResourceManager, number: u64, operation: Bytes) -> Bytes {
     match vote(manager, number, operation).await {
         Preparation::Yes { redo } => redo,
@@ -282,7 +282,7 @@ pub(crate) async fn yes(manager: &impl ResourceManager, number: u64, operation: 
     }
 }
 
-/// The reason of a No.
+/// Expects a No vote, and returns its reason.
 pub(crate) async fn no(manager: &impl ResourceManager, number: u64, operation: Bytes) -> String {
     match vote(manager, number, operation).await {
         Preparation::No { reason } => reason,

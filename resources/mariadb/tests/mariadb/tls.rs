@@ -61,7 +61,7 @@ async fn the_server_certificate_is_verified() {
     }
     let plaintext = MariaDb::connect_with(options("localhost", "", "root.crt")).await;
     let error = unanimo_core::error_chain(&plaintext.err().unwrap());
-    // The server's text depends on its version.
+    // The error message depends on the server's version.
     assert!(
         error.contains("Access denied") || error.contains("insecure transport"),
         "{error}"

@@ -40,7 +40,11 @@ async fn a_pool_that_resets_the_preparing_connection_loses_the_commit() {
     assert_eq!(again.id(), number);
     let mut other = world.connect().await;
     assert_eq!(error_code(&mut other, &format!("xa commit {branch}")).await, None);
-    assert_eq!(world.lamps().await, (20, 0), "the server answered OK");
+    assert_eq!(
+        world.lamps().await,
+        (20, 0),
+        "expected XA COMMIT to have no effect"
+    );
     other
         .query_drop("set innodb_lock_wait_timeout = 0")
         .await
@@ -48,7 +52,7 @@ async fn a_pool_that_resets_the_preparing_connection_loses_the_commit() {
     assert_eq!(
         error_code(&mut other, TAKE).await,
         Some(1205),
-        "the row stays locked"
+        "the row must stay locked"
     );
     drop(again);
     pool.disconnect().await.unwrap();
@@ -287,7 +291,7 @@ async fn a_cancelled_statement_prevents_a_yes_vote_and_its_connection_is_not_reu
 
 #[tokio::test]
 async fn a_lagging_confirm_is_applied_once_and_its_connection_is_not_reused() {
-    /// Runs scripts, and leaves the replies lagging once after it is armed.
+    /// Runs scripts. Once the flag is set, the next `confirm` cancels a statement, so that the connection's replies lag by one.
     struct LaggingOnce(Arc<AtomicBool>);
 
     impl Reservation for LaggingOnce {
@@ -316,7 +320,7 @@ async fn a_lagging_confirm_is_applied_once_and_its_connection_is_not_reused() {
     let is_armed = Arc::new(AtomicBool::new(false));
     let database = connect_with_retry(|| MariaDb::connect_with(options.clone())).await;
     let manager = database.reservation(LaggingOnce(Arc::clone(&is_armed)));
-    // The first round prepares the library's statements, and the second lags.
+    // The first round prepares the library's statements, and in the second round the replies lag.
     for (number, lags) in [(1, false), (3, true)] {
         let redo = yes(&manager, number, take_lamp()).await;
         is_armed.store(lags, Ordering::Relaxed);

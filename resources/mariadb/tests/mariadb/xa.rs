@@ -3,6 +3,7 @@
 use std::sync::mpsc;
 use std::time::Duration;
 
+use futures::FutureExt as _;
 use futures::future::join_all;
 use unanimo_mariadb::mysql_async::prelude::Queryable as _;
 use unanimo_mariadb::{MariaDb, Sql, Vote};
@@ -43,7 +44,7 @@ async fn abort_releases_locks_and_is_idempotent() {
         assert_eq!(manager.prepared().await.unwrap(), []);
     }
     yes(&manager, 3, take_lamp()).await;
-    // Prepared by an earlier run, whose redo has never reached the journal.
+    // Aborts a branch that was prepared before a restart, and whose redo never reached the journal.
     let manager = world.xa().await;
     abort(&manager, 3, None).await;
     assert_eq!(manager.prepared().await.unwrap(), []);
@@ -219,4 +220,27 @@ async fn xa_and_reservations_refuse_to_start_with_promises_of_the_other_kind() {
         .await
         .unwrap_err();
     assert!(error.to_string().contains("MariaDb::xa"), "{error}");
+}
+
+#[tokio::test]
+async fn the_wait_for_a_connection_ends_at_the_operations_deadline() {
+    let world = World::new("xa_pool_deadline").await;
+    let mut options = world.options();
+    options.connections = 1;
+    let manager = open_xa(options).await;
+    let mut first = Box::pin(manager.prepare(transaction(1), take_lamp()));
+    let mut second = Box::pin(manager.prepare(transaction(2), take_lamp()));
+    // Both set their deadline, and wait for the takeover from earlier runs before they reach the pool.
+    assert!(first.as_mut().now_or_never().is_none());
+    assert!(second.as_mut().now_or_never().is_none());
+    // The open branch keeps the only connection.
+    assert!(matches!(first.await.unwrap(), Preparation::Yes { .. }));
+    tokio::time::pause();
+    tokio::time::advance(TIMEOUT).await;
+    let ended = tokio::time::timeout(Duration::from_secs(1), second).await;
+    let refused = ended.expect("the deadline has passed").unwrap();
+    assert!(
+        matches!(&refused, Preparation::No { reason } if reason.contains("connections are in use")),
+        "{refused:?}"
+    );
 }
