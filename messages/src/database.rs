@@ -9,7 +9,7 @@ use crate::sql::{BoxError, Sql, Value};
 
 /// A service's database.
 pub trait Database: Send + Sync + 'static {
-    /// What the driver opens to run statements in this database.
+    /// The driver's connection type.
     type Connection: Connection;
 
     /// Opens a connection, with the current password.
@@ -42,12 +42,12 @@ pub trait Connection: Sql + 'static {
     /// success.
     fn commit(&mut self) -> impl Future<Output = Result<(), BoxError>> + Send;
 
-    /// Rolls back, also after a failed statement.
+    /// Rolls back, even after a failed statement.
     fn rollback(&mut self) -> impl Future<Output = Result<(), BoxError>> + Send {
         async move { self.execute("rollback", &[]).await.map(drop) }
     }
 
-    /// Clears the cache of prepared statements, which a migration may have outdated. Also works after a failed statement. The default is
+    /// Clears the cache of prepared statements, which a migration may have invalidated. Also works after a failed statement. The default is
     /// for drivers that replace such a statement themselves.
     fn forget_statements(&mut self) -> impl Future<Output = Result<(), BoxError>> + Send {
         async { Ok(()) }

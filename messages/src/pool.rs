@@ -134,9 +134,9 @@ impl<D: Database> Pool<D> {
     /// so abandoned calls would use up PostgreSQL's connections.
     async fn check_standbys(&self, connection: &mut D::Connection) -> Result<(), BoxError> {
         connection.begin().await?;
-        // Another role may not see the wait events of the login user's sessions.
+        // Switches to the login user, because the current role may be unable to see the wait events of that user's sessions.
         connection.execute("set local role none", &[]).await?;
-        // An administrator may have revoked the access to the view.
+        // Ignores an error, because an administrator may have revoked access to `pg_stat_activity`.
         let stalled = connection.execute(SELECT_STALLED, &[]).await.unwrap_or_default();
         connection.rollback().await?;
         if stalled < self.size as u64 {

@@ -116,7 +116,7 @@ fn under_lock(statements: Vec<&str>) -> String {
     format!("do $create$ begin\nperform {LOCK};\n{statements}end $create$")
 }
 
-/// Skips the creation of a table or an index that exists, because even then `create table` demands the right to create it, and `create
+/// Skips the creation of a table or an index that exists, because even then `create table` requires the CREATE privilege, and `create
 /// index` waits for all transactions that have written to the table. One of them may be a branch in doubt, which waits for the process
 /// that is starting.
 fn if_missing(statement: &str) -> String {

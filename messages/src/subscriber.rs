@@ -17,8 +17,8 @@ pub trait Subscriber: Send + 'static {
     /// See [`SubscribeError`]. The next call retries.
     fn receive(&mut self) -> impl Future<Output = Result<Delivery<Self::Receipt>, SubscribeError>> + Send;
 
-    /// Acknowledges messages whose effects are committed, or which are stored as dead letters. There is at least one receipt. After an
-    /// error the broker redelivers some of the messages, and the inbox detects the duplicates.
+    /// Acknowledges messages whose effects are committed, or which are stored as dead letters. The caller passes at least one receipt.
+    /// After an error the broker redelivers some of the messages, and the inbox detects the duplicates.
     ///
     /// # Errors
     ///

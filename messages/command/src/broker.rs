@@ -68,7 +68,7 @@ pub(crate) enum Broker {
 }
 
 impl BrokerArguments {
-    /// Creates the publisher. It connects with the first message.
+    /// Creates the publisher, which connects when it publishes its first message.
     pub(crate) async fn publisher(self) -> Result<Broker, BoxError> {
         let url = url(self.broker, "broker", "UNANIMO_BROKER")?;
         let (password_file, certificates) = (self.broker_password_file, self.broker_certificates);

@@ -18,7 +18,7 @@ pub(crate) struct LetterObject<'a> {
     saga: Option<SagaObject<'a>>,
 }
 
-/// A saga with its state as stored: a [`Value`] would round numbers beyond 64 bits.
+/// A saga with its state as raw JSON: a [`Value`] would round numbers beyond 64 bits.
 #[derive(Serialize)]
 pub(crate) struct SagaObject<'a> {
     #[serde(flatten)]

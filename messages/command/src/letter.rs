@@ -30,7 +30,7 @@ pub(crate) struct Letter {
     pub(crate) attempts: Option<u32>,
     /// The time of the next attempt. None if the message waits for an operator.
     pub(crate) next_attempt: Option<Timestamp>,
-    /// The number of messages behind it.
+    /// The number of later messages of the same key that this message blocks.
     pub(crate) waiting: u64,
     /// The saga, if the message is a command of a saga that has not ended. Only `Letters::find` sets it.
     pub(crate) saga: Option<Instance>,

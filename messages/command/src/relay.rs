@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::pin::pin;
 
 use clap::Args;
-use unanimo_coordinator::{COMMIT, VERSION, export_metrics, until_terminated};
+use unanimo_coordinator::{COMMIT, VERSION, export_metrics, until_terminated, watch_exporter};
 use unanimo_messages::{BoxError, Relay};
 
 use crate::broker::BrokerArguments;
@@ -33,7 +33,7 @@ impl RelayArguments {
         options.follow_log = self.follow_log;
         let broker = self.broker.publisher().await?;
         // Installed before the relay, which registers its metrics with the current recorder.
-        let _exporter = match self.metrics {
+        let mut exporter = match self.metrics {
             Some(address) => Some(export_metrics(address).await.map_err(|error| {
                 let cause = error.source;
                 format!("cannot serve metrics on {address} (--metrics): {cause}")
@@ -50,8 +50,11 @@ impl RelayArguments {
             started = Relay::start(options, broker) => started?,
             () = &mut terminated => return Ok(()),
         };
-        terminated.await;
+        let result = tokio::select! {
+            () = terminated => Ok(()),
+            reason = watch_exporter(exporter.as_mut()) => Err(reason.into()),
+        };
         relay.stop().await;
-        Ok(())
+        result
     }
 }

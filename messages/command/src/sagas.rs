@@ -75,7 +75,7 @@ pub(crate) async fn read<D: Database + Clone>(
     Ok(())
 }
 
-/// The current step for operators: `charge`, or `charge:compensation` while it is compensated. No step has a colon in its name.
+/// The current step for operators: `charge`, or `charge:compensation` while it is being compensated. No step has a colon in its name.
 pub(crate) fn step(saga: &Instance) -> String {
     match saga.reason {
         Some(_) => format!("{}:compensation", saga.step),
@@ -91,7 +91,7 @@ pub(crate) fn check_step(id: &SagaId, saga: &Instance, expected: Option<&str>) -
         Some(expected) => expected == step,
         None => saga.status == Status::NeedsOperator,
     };
-    // `Sagas::skip` refuses a saga that has ended.
+    // A saga without a step has ended. It passes this check, because `Sagas::skip` refuses it.
     if is_expected || saga.step.is_empty() {
         return Ok(());
     }
@@ -103,7 +103,7 @@ pub(crate) fn check_step(id: &SagaId, saga: &Instance, expected: Option<&str>) -
 
 /// A saga in the columns of [`COLUMNS`].
 pub(crate) fn row(name: &str, saga: &Instance) -> [String; COLUMNS.len()] {
-    // The error of the last attempt is more useful than the reason of the compensation.
+    // The error of the last attempt is more useful than the reason for the compensation.
     let error = saga.error.as_deref().or(saga.reason.as_deref());
     [
         // Not truncated, because other commands take these two as their argument.

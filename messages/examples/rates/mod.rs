@@ -224,7 +224,6 @@ async fn measure_delays(
     Ok(figures)
 }
 
-/// The confirmed messages.
 #[derive(Default)]
 struct Confirmations {
     count: AtomicU64,

@@ -38,7 +38,7 @@ pub(super) struct Writers(Vec<Writer>);
 struct Writer {
     connection: PostgresConnection,
     client: u64,
-    /// The number of its last message. No other client uses it.
+    /// The number of the client's last message. Numbers are unique across clients.
     number: u64,
 }
 

@@ -52,7 +52,7 @@ pub(crate) fn topic_failure(error: &KrafkaError, topic: &str) -> Failure {
         ErrorCode::TopicAuthorizationFailed
         | ErrorCode::GroupAuthorizationFailed
         | ErrorCode::ClusterAuthorizationFailed => Failure::Refused(format!(
-            "Kafka does not permit the use of {topic} ({error}): give the user this permission with kafka-acls.sh"
+            "Kafka denied a request for the topic {topic} ({error}): give the user this permission with kafka-acls.sh"
         )),
         ErrorCode::InvalidSessionTimeout => Failure::Refused(format!(
             "the option `redeliver_after` is outside the range that the brokers accept ({error}): 6 s to 30 min, unless \

@@ -39,8 +39,8 @@ const FETCH_BYTES: i32 = 1024 * 1024;
 /// Maximum records that the client buffers: enough for the fetches from several brokers. It discards the rest, and fetches them again.
 const BUFFERED_RECORDS: i32 = 10_000;
 
-/// Maximum time that a broker holds a fetch open while it has no messages. The client waits for all brokers, so an idle one delays the
-/// others.
+/// Maximum time that a broker holds a fetch open while it has no messages. The client waits for all brokers, so an idle broker delays the
+/// messages from the others.
 const FETCH_WAIT: Duration = Duration::from_millis(100);
 
 /// Timeout of the last commit before a partition goes to another member. If the commit fails, acknowledged messages are redelivered
@@ -67,7 +67,7 @@ pub(crate) struct Member<'a> {
     start: Mutex<Vec<Position>>,
 }
 
-/// Drop guard: closes the consumer, also if the join fails or is cancelled.
+/// Drop guard: closes the consumer, even if the join fails or is cancelled.
 struct ConsumerGuard {
     consumer: Arc<Consumer>,
     /// See [`Source::membership`].
@@ -177,7 +177,7 @@ impl<'a> Member<'a> {
             consumer: Arc::new(consumer),
             membership: source.membership.clone(),
         };
-        // The cell is set only here.
+        // Cannot fail, because the cell is set only here.
         let _ = handover.consumer.set(Arc::downgrade(&consumer.consumer));
         let found = metadata(&consumer, topic).await?;
         let start = check_subscription(&consumer, source, stored.as_deref()).await?;
@@ -228,7 +228,7 @@ impl<'a> Member<'a> {
         let Some(current) = cached_metadata(&self.consumer, topic).await? else {
             return Ok(());
         };
-        // Zeros stand for a reply without an id.
+        // An all-zero id means that the broker's reply had no topic id.
         let ids = [self.topic_id, current.topic_id];
         let change = if ids[0] != ids[1] && !ids.contains(&[0; 16]) {
             // The final commit must not apply the old topic's offsets to the new one.
@@ -254,7 +254,7 @@ impl<'a> Member<'a> {
             let polled = records.iter().find(|record| record.partition == partition);
             let position = match polled {
                 Some(record) => Some(record.offset),
-                // Waits for a leader without an error, which would stop the other partitions.
+                // Skips a leaderless partition until the next poll: an error would stop the other partitions.
                 None if !has_leader(&self.consumer, &self.source.topic, partition).await? => continue,
                 None => self.consumer.position(&self.source.topic, partition).await,
             };
@@ -318,8 +318,8 @@ impl<'a> Member<'a> {
         Ok(())
     }
 
-    /// Returns when a broker cannot be reached, or the topic is missing or forbidden. The client itself would only log a lost connection,
-    /// and reconnect with stale passwords and certificates.
+    /// Returns when a broker cannot be reached, the topic is missing, or access to it is denied. The client itself would only log a lost
+    /// connection, and reconnect with stale passwords and certificates.
     pub(crate) async fn monitor_connections(&self) -> Failure {
         let mut turn = 0_usize;
         loop {

@@ -35,7 +35,6 @@ pub(crate) async fn cached_metadata(consumer: &Consumer, topic: &str) -> Result<
     Ok(cached.topics.into_iter().find(|cached| cached.name == topic))
 }
 
-/// The partitions of a topic.
 async fn partitions(consumer: &Consumer, topic: &str) -> Result<Vec<i32>, Failure> {
     Ok(metadata(consumer, topic).await?.partitions.into_keys().collect())
 }
@@ -145,7 +144,7 @@ pub(crate) async fn commit_offsets(
     consumer.commit_offsets(offsets).await
 }
 
-/// Whether the service's database has an offset of any of these partitions.
+/// Whether the service's database has an offset for any of these partitions.
 async fn has_stored(
     consumer: &Consumer,
     stored: Option<&StoredOffsets>,
@@ -214,7 +213,7 @@ mod tests {
 
     use super::*;
 
-    /// A failed refresh of the metadata would end the membership.
+    /// The lookup must not refresh the metadata, because a failed refresh would make the member leave the group.
     #[tokio::test]
     async fn the_leader_is_looked_up_without_a_round_trip() {
         let broker = FakeBroker::start().await.unwrap();

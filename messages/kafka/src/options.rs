@@ -8,7 +8,7 @@ use unanimo_messages::broker::{Start, is_local};
 /// Connection, publisher and subscriber options for Kafka.
 #[derive(Clone, Debug)]
 pub struct KafkaOptions {
-    /// Some of the brokers, as `host:port`, separated by commas. The client learns the others from them.
+    /// The bootstrap servers, as `host:port`, separated by commas. The client discovers the other brokers through them.
     pub servers: String,
     /// Whether connections are encrypted, and the certificates of the brokers checked. Default: yes, unless all `servers` are on this
     /// machine.
@@ -34,7 +34,7 @@ pub struct KafkaOptions {
     pub redeliver_after: Duration,
 }
 
-/// A mechanism of SASL.
+/// A SASL mechanism.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SaslMechanism {
     /// Sends the password in clear text. Use it with TLS.

@@ -18,7 +18,7 @@ type RecordId = (Position, Fingerprint);
 /// earlier messages of the partition are acknowledged.
 #[derive(Debug, Default)]
 pub(crate) struct Progress {
-    /// The deliveries whose receipts exist.
+    /// The deliveries whose receipts are neither acknowledged nor dropped.
     pub(crate) held: Arc<HeldDeliveries<RecordId>>,
     partitions: Mutex<BTreeMap<i32, Partition>>,
 }
@@ -101,7 +101,6 @@ impl Progress {
             .collect()
     }
 
-    /// Records committed offsets.
     pub(crate) fn record_committed(&self, offsets: &[Position]) {
         let mut partitions = self.partitions();
         for (partition, offset) in offsets {
@@ -199,7 +198,10 @@ mod tests {
         six.acknowledge();
         seven.acknowledge();
         drop(eight);
-        assert!(progress.dropped().is_empty(), "a seek to 8 would skip the new 7");
+        assert!(
+            progress.dropped().is_empty(),
+            "a seek to 8 would skip the new record at offset 7"
+        );
         new_five.acknowledge();
         assert_eq!(progress.to_commit(), [(0, 6)]);
         new_six.acknowledge();

@@ -46,8 +46,8 @@ struct Sender(Producer);
 
 impl Drop for Sender {
     fn drop(&mut self) {
-        // A single poll of this future closes the producer. Without it the client would warn that messages may be lost, although all
-        // calls have returned.
+        // A single poll of this future closes the producer. If it stayed open, the client would warn that messages may be lost, although
+        // all calls have returned.
         let _ = self.0.close().now_or_never();
     }
 }
@@ -85,7 +85,7 @@ impl Connection {
 }
 
 impl KafkaPublisher {
-    /// A publisher that connects with its first message.
+    /// A publisher that connects when it publishes its first message.
     pub fn new(options: KafkaOptions) -> Self {
         Self {
             options,

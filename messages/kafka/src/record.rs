@@ -20,7 +20,7 @@ pub(crate) fn write(message: &Message) -> Record {
     headers.fold(record, |record, (name, value)| record.header(name, value))
 }
 
-/// Reads a record of this library, or of another producer that follows CloudEvents.
+/// Parses a record written by this library, or by another producer that follows CloudEvents.
 pub(crate) fn read(record: &ConsumerRecord) -> Result<Message, Unreadable> {
     let payload = record.value.clone().unwrap_or_default();
     let subject = format!("{PREFIX}subject");
@@ -45,7 +45,7 @@ pub(crate) fn read(record: &ConsumerRecord) -> Result<Message, Unreadable> {
     })
 }
 
-/// A record's key as an ordering key. A binary key, such as Java's `long`, becomes hexadecimal, because databases store no NUL in a text.
+/// A record's key as an ordering key. A binary key, such as Java's `long`, is hex-encoded, because PostgreSQL's `text` cannot store NUL.
 fn key_text(key: &[u8]) -> String {
     match std::str::from_utf8(key) {
         Ok(text) if !text.contains('\0') => text.to_owned(),

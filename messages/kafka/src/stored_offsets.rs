@@ -28,7 +28,7 @@ struct Partitions {
 struct ResumedPartition {
     /// The partition's name in the store.
     log: String,
-    /// The offset after the last polled record, or that of a later seek.
+    /// The offset after the last polled record, or the target of a seek since then.
     next: i64,
 }
 
@@ -75,8 +75,8 @@ impl StoredOffsets {
         Ok(false)
     }
 
-    /// Seeks to the stored offset of a partition. If there is none, stores `position`, which is the group's offset. An offset out of range is
-    /// replaced by the earliest one. Returns the new position.
+    /// Seeks to the stored offset of a partition. If there is none, stores `position`, which is the group's offset. An offset out of range
+    /// is replaced by the earliest one. Returns the new position.
     pub(crate) async fn resume(
         &self,
         consumer: &Consumer,
@@ -90,7 +90,7 @@ impl StoredOffsets {
         let watermarks = consumer.fetch_watermarks(topic, partition).await;
         let (first, last_stable) = watermarks.map_err(|error| topic_failure(&error, topic))?;
         let mut next = stored.unwrap_or(position);
-        // An operator can set the group's offset beyond the start of an open transaction.
+        // Also checks the high watermark, because an operator can set the group's offset beyond the start of an open transaction.
         if next < first || (next > last_stable && next > self.high_watermark(admin, partition).await?) {
             report_lost(topic, (partition, next), first);
             next = first;
@@ -124,7 +124,7 @@ impl StoredOffsets {
         Some(self.store.offset(&resumed.log, from, offset))
     }
 
-    /// Stores that all messages before these offsets are acknowledged. Returns the offsets whose checkpoint succeeded.
+    /// Records that all messages before these offsets are acknowledged. Returns the offsets whose checkpoint succeeded.
     pub(crate) async fn checkpoint(&self, offsets: &[Position]) -> Vec<Position> {
         let mut stored = Vec::new();
         for &(partition, offset) in offsets {

@@ -85,8 +85,8 @@ async fn adjust(
         && !config.headers_only;
     if !is_compatible {
         return Err(Failure::Refused(format!(
-            "the consumer {} needs other settings: ack explicit, max-waiting 1, no max-deliver, no headers-only, and the filter {}. Let \
-             the subscriber create it, or choose another name",
+            "the consumer {} has incompatible settings: it needs ack explicit, max-waiting 1, no max-deliver, no headers-only, and the \
+             filter {}. Let the subscriber create it, or choose another name",
             source.name, source.topic
         )));
     }

@@ -16,7 +16,8 @@ const ENCODED: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'%');
 pub(crate) fn write(message: &Message) -> HeaderMap {
     let encode = |value: &str| utf8_percent_encode(value, ENCODED).to_string();
     let mut headers = HeaderMap::new();
-    // The mark adds the source to an id that is not globally unique, or the stream would drop another source's message with that id.
+    // The mark adds the source to an id that is not globally unique. Otherwise the stream would drop another source's message with the same
+    // id as a duplicate.
     headers.insert(NATS_MESSAGE_ID, encode(Mark::from(message).id()));
     for (name, value) in message.headers(PREFIX) {
         headers.insert(name, encode(&value));
@@ -24,7 +25,8 @@ pub(crate) fn write(message: &Message) -> HeaderMap {
     headers
 }
 
-/// Reads a message of this library, or of another producer that follows CloudEvents. `id` is used only if the message is unreadable.
+/// Parses a message written by this library, or by another producer that follows CloudEvents. `id` is used only if the message is
+/// unreadable.
 pub(crate) fn read(message: async_nats::Message, id: String) -> Result<Message, Unreadable> {
     let undecodable = Cell::new(None);
     let header = |name: &str| {

@@ -12,7 +12,7 @@ pub struct NatsOptions {
     /// `tls://user:password@host:port`, or `tls://token@host:port`; several servers of a cluster are separated by commas. The server's
     /// certificate is checked. `nats:` is plain text, unless the server asks for TLS.
     pub url: String,
-    /// A file with the password, or with the token if the URL has no user. It is read for each new connection, so that a changed one needs
+    /// A file with the password, or with the token if the URL has no user. It is read for each new connection, so rotating the secret needs
     /// no restart. Default none.
     pub password_file: Option<PathBuf>,
     /// A folder with the trusted CA certificates in `ca.crt` (default: those of the operating system), and with

@@ -25,7 +25,7 @@ mod tests {
     fn a_gap_in_deliveries_is_detected() {
         let mut order = Order::default();
         order.record(7);
-        assert!(!order.is_intact, "earlier messages may be with another process");
+        assert!(!order.is_intact, "another process may hold earlier messages");
         order.is_intact = true;
         order.record(8);
         assert!(order.is_intact);

@@ -26,7 +26,7 @@ pub struct NatsPublisher {
 }
 
 impl NatsPublisher {
-    /// A publisher that connects with its first message.
+    /// A publisher that connects when it publishes its first message.
     pub fn new(options: NatsOptions) -> Self {
         Self {
             options,
@@ -102,7 +102,7 @@ impl Publisher for NatsPublisher {
     }
 }
 
-/// Refuses a topic that NATS would interpret as a pattern, or not accept.
+/// Refuses a topic that contains a wildcard, or is not a valid NATS subject.
 pub(crate) fn check_subject(topic: &str) -> Result<(), Failure> {
     let is_token = |token: &str| {
         !token.is_empty()

@@ -22,8 +22,8 @@ use crate::session::Connection;
 use crate::source::{LatestDelivery, Lease, NatsReceipt, Position, Source};
 use crate::stall::StallDetector;
 
-/// Duration of a request for messages. Until it expires, the server refuses requests of other processes, even if this process has lost
-/// its network.
+/// Expiry of a pull request. Until it expires, the server refuses the pull requests of other processes, even if this process is cut off
+/// from the network.
 const EXPIRES: Duration = Duration::from_secs(30);
 
 /// Maximum messages for one request. Effectively unlimited: the request expires first.
@@ -54,7 +54,7 @@ pub(crate) struct Reader {
     stall: StallDetector,
 }
 
-/// Why this process does not read.
+/// Why this process is not the active reader.
 enum PullOutcome {
     /// The connection or the request was lost.
     Lost,
@@ -190,12 +190,12 @@ impl Reader {
         }
     }
 
-    /// Begins a lease. False if the last reader may be about to renew its request; the next attempt decides.
+    /// Begins a lease. Returns false if the previous reader may be about to renew its pull request; the caller then retries.
     async fn begin_lease(&mut self, connection: &Connection, info: &Info) -> Result<bool, Failure> {
         if !replace(&mut self.was_vacant, true) && info.num_ack_pending > 0 {
             return Ok(false);
         }
-        // Requests the messages of an earlier lease again. Otherwise the server would redeliver them only after their deadlines.
+        // Naks the messages of an earlier lease. Otherwise the server would redeliver them only after their deadlines.
         let held = self.source.held.all().into_iter();
         let subjects = held.map(|(_, delivery)| delivery.acknowledge_at);
         connection.acknowledge(subjects, AckKind::Nak(None)).await?;

@@ -20,7 +20,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Ping interval. The client closes a connection at the third ping without an answer.
 const PING_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Maximum server errors that a call has not read. A call that misses its error times out.
+/// Maximum unread server errors buffered for a call. A call whose error is dropped from the buffer times out.
 const MAX_ERRORS: usize = 256;
 
 /// A connection to the server. It never reconnects by itself. The caller opens a new connection instead, so the files with secrets are read
@@ -36,7 +36,7 @@ pub(crate) struct Connection {
 
 impl Session for Connection {
     fn is_open(&self) -> bool {
-        // Checks both, because the client drops events under load.
+        // Also checks the client's state, because under load the client may drop the event that sets `is_lost`.
         !*self.is_lost.borrow() && self.client.connection_state() == connection::State::Connected
     }
 }
@@ -114,7 +114,7 @@ impl Connection {
         }
     }
 
-    /// Waits until the connection is lost, or the server forbids one of these actions after this call.
+    /// Waits until the connection is lost, or the server denies one of these actions. Denials from before this call are ignored.
     pub(crate) fn until_failure(&self, actions: &[&str]) -> impl Future<Output = Failure> {
         let (mut is_lost, mut errors) = (self.is_lost.clone(), self.errors.subscribe());
         async move {
@@ -149,7 +149,7 @@ impl Connection {
             self.client.flush().await.map_err(|error| error.to_string())
         };
         let sent = self.run("$JS.ACK", sent).await?;
-        sent.map_err(|error| Failure::Unavailable(format!("cannot acknowledge a message at NATS: {error}")))
+        sent.map_err(|error| Failure::Unavailable(format!("cannot acknowledge a NATS message: {error}")))
     }
 }
 

@@ -43,7 +43,7 @@ pub(crate) struct Source {
     pub(crate) name: String,
     /// The deliveries by their position in the stream.
     pub(crate) held: Arc<HeldDeliveries<Position, LatestDelivery>>,
-    /// The current lease. None while this process does not read.
+    /// The current lease. None while this process is not the active reader.
     pub(crate) lease: watch::Sender<Option<Lease>>,
     link: Link<Connection>,
 }

@@ -5,7 +5,7 @@
 use async_nats::jetstream::consumer::Info;
 use unanimo_messages::broker::Failure;
 
-/// The number of lost connections without progress that is reported.
+/// A stall is reported after this many connection losses without progress.
 const REPORTED_LOSSES: u32 = 3;
 
 #[derive(Debug, Default)]

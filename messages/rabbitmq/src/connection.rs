@@ -64,7 +64,8 @@ impl Drop for Connection {
         let (closing, abort) = (self.close(), self.abort.clone());
         self.runtime.spawn(async move {
             closing.await;
-            // An earlier close may still be in flight. Without a reply, the client would keep its thread and its socket forever.
+            // Gives an earlier close time to finish, then aborts the socket: without a reply to the close, the client would keep its thread
+            // and its socket forever.
             sleep(CLOSE_TIMEOUT).await;
             abort.cancel();
         });

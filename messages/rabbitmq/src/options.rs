@@ -10,7 +10,7 @@ pub struct RabbitMqOptions {
     /// `amqps://user:password@host:port/virtual-host`. The server's certificate has to be from a CA that the operating system trusts, or
     /// from a CA in the PEM file given with `?cacertfile=/path/to/root.pem`. `amqp:` is plain text.
     pub url: String,
-    /// A file with the password, read for each new connection, so that a changed one needs no restart. Default none.
+    /// A file with the password, read for each new connection, so that a password change needs no restart. Default none.
     pub password_file: Option<PathBuf>,
     /// The exchange for messages; the routing key is the topic. Default: RabbitMQ's default exchange, whose name is empty, and which
     /// routes a message to the queue with the name of its topic.

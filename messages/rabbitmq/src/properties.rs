@@ -20,7 +20,7 @@ const OTHER_PREFIX: &str = "cloudEvents_";
 /// Delivery mode: the message survives a restart of the server.
 const PERSISTENT: u8 = 2;
 
-/// Bytes of a header frame besides the texts: lengths, types and other properties.
+/// Bytes reserved in a header frame beyond the header names and values: for lengths, types and other properties.
 const OVERHEAD: usize = 1024;
 
 /// The properties and headers of a message. They have to fit into one frame, because the server closes the connection for a
@@ -60,7 +60,7 @@ pub(crate) fn to_short_string(what: &str, text: &str) -> Result<ShortString, Fai
     })
 }
 
-/// Reads a message of this library, or of another producer that follows CloudEvents.
+/// Parses a message written by this library, or by another producer that follows CloudEvents.
 pub(crate) fn read(delivery: Delivery) -> Result<Message, Unreadable> {
     let Delivery {
         properties,

@@ -117,7 +117,7 @@ impl Publisher for RabbitMqPublisher {
                 Err(_) => {
                     let within = self.confirm_timeout;
                     return Err(Failure::Unavailable(format!(
-                        "RabbitMQ has not confirmed the message within {within:?}: see the server's log"
+                        "publish to RabbitMQ timed out after {within:?}: see the server's log"
                     ))
                     .into());
                 }
@@ -169,8 +169,8 @@ impl ChannelPool {
         Ok(confirmation)
     }
 
-    /// An error says nothing about the current message. The client remembers the error with which the server closed a channel, and returns
-    /// it again whenever it reuses that channel's id.
+    /// An error here is never the current message's fault. The client remembers the error with which the server closed a channel, and
+    /// returns that error again whenever it reuses the channel's id.
     async fn open_channel(&self) -> lapin::Result<Channel> {
         let channel = self.connection.create_channel().await?;
         channel.confirm_select(ConfirmSelectOptions::default()).await?;

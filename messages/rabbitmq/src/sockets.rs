@@ -81,7 +81,7 @@ impl AsyncRead for AbortableTransport {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         if self.aborted.as_mut().poll(context).is_ready() {
-            let reason = "RabbitMQ did not answer the close of the connection";
+            let reason = "closing the RabbitMQ connection timed out";
             return Poll::Ready(Err(io::Error::new(io::ErrorKind::ConnectionAborted, reason)));
         }
         Pin::new(&mut self.transport).poll_read(context, buffer)

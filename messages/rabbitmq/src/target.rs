@@ -91,13 +91,13 @@ impl Target {
         self.with_timeout(self.open()).await?
     }
 
-    /// Runs a step of the connection with a timeout.
+    /// Runs a step of the connection setup with a timeout.
     pub(crate) async fn with_timeout<T>(&self, step: impl Future<Output = T>) -> Result<T, Failure> {
         let within = self.uri.query.connection_timeout().unwrap_or(CONNECT_TIMEOUT);
         timeout(within, step).await.map_err(|_| {
             let address = self.address();
             Failure::Unavailable(format!(
-                "RabbitMQ at {address} did not answer within {within:?}: check the address, and that the server is running"
+                "RabbitMQ connection attempt timed out after {within:?}: check the address {address}, and that the server is running"
             ))
         })
     }

@@ -58,7 +58,7 @@ pub(crate) fn entries(list: Value) -> Vec<Entry> {
     array(list).into_iter().filter_map(entry).collect()
 }
 
-/// Reads a text from a reply.
+/// Reads a string from a reply.
 pub(crate) fn text(value: Value) -> Option<String> {
     match value {
         Value::BulkString(bytes) => String::from_utf8(bytes).ok(),
@@ -100,7 +100,8 @@ impl Entry {
         fields.map(|(name, value)| name.len() + value.len()).sum()
     }
 
-    /// Reads a message of this library, or of another producer that follows CloudEvents. None if the entry was deleted from the stream.
+    /// Parses a message written by this library, or by another producer that follows CloudEvents. None if the entry was deleted from the
+    /// stream.
     pub(crate) fn message(self, topic: &str) -> Option<Result<Message, Unreadable>> {
         let mut fields = self.fields?;
         let data = fields.iter().position(|(name, _)| name == DATA);

@@ -11,7 +11,7 @@ use unanimo_messages::broker::Start;
 pub struct RedisOptions {
     /// `rediss://user:password@host:port/database`, whose server certificate is checked. `redis:` is plain text.
     pub url: String,
-    /// A file with the password, which is read for each new connection, so that a changed one needs no restart. Default none.
+    /// A file with the password, which is read for each new connection, so that a password change needs no restart. Default none.
     pub password_file: Option<PathBuf>,
     /// A folder with the trusted CA certificates in `ca.crt` (default: those of the operating system), and with
     /// `tls.crt` and `tls.key` if the server asks for a certificate. It is read for each new connection. Default none.

@@ -28,7 +28,7 @@ pub struct RedisPublisher {
 }
 
 impl RedisPublisher {
-    /// A publisher that connects with its first message.
+    /// A publisher that connects when it publishes its first message.
     pub fn new(options: RedisOptions) -> Self {
         Self {
             options,
@@ -37,8 +37,7 @@ impl RedisPublisher {
         }
     }
 
-    /// After a failed publish, returns the name and value of a limit that the payload exceeds. None if the server does not show its
-    /// settings.
+    /// After a failed publish, returns the name and value of a limit that the payload exceeds. None if `CONFIG GET` is unavailable.
     ///
     /// The publish error itself does not name the cause, because the server closes the connection while the payload is being sent.
     async fn exceeded_limit(&self, error: &RedisError, size: usize) -> Option<(&'static str, usize)> {
@@ -86,14 +85,14 @@ impl Publisher for RedisPublisher {
     }
 }
 
-/// A setting of the server. None if the server does not show it.
+/// A setting of the server. None if `CONFIG GET` fails or returns no value.
 async fn setting(connection: &Connection, name: &str) -> Option<String> {
     let answer = connection.run(redis::cmd("CONFIG").arg("GET").arg(name)).await;
     let value = array(answer.ok()?).into_iter().nth(1);
     value.and_then(text)
 }
 
-/// Warns of settings with which the server may lose confirmed messages. Ignores servers that do not show their settings.
+/// Warns of settings with which the server may lose confirmed messages. Ignores settings that `CONFIG GET` cannot read.
 async fn warn_of_loss(connection: &Connection) {
     let mut settings = Vec::new();
     for name in ["appendonly", "appendfsync", "maxmemory-policy"] {

@@ -70,7 +70,7 @@ impl Connection {
         let opened = match timeout(CONNECT_TIMEOUT, opening).await {
             Ok(opened) => opened.map_err(|error| connect_failure(&error, &address)),
             Err(_) => Err(Failure::Unavailable(format!(
-                "Redis at {address} did not answer within {CONNECT_TIMEOUT:?}: check the address, and that the server is running"
+                "Redis connection attempt timed out after {CONNECT_TIMEOUT:?}: check the address {address}, and that the server is running"
             ))),
         };
         if opened.is_ok() && secure.is_none() && !is_local(host) {
@@ -129,7 +129,7 @@ fn connect_failure(error: &RedisError, address: &str) -> Failure {
         Some("WRONGPASS" | "NOAUTH") => Failure::Refused(format!(
             "Redis at {address} rejected the login: check the credentials"
         )),
-        // The client replaces the code `DENIED` if it is the reply to `SELECT`.
+        // Matches the text, because the client replaces the error code `DENIED` in a reply to `SELECT`.
         _ if says("protected mode") => Failure::Refused(format!(
             "Redis at {address} is in protected mode, and refuses other hosts: give it a password"
         )),
@@ -139,7 +139,7 @@ fn connect_failure(error: &RedisError, address: &str) -> Failure {
         Some("ERR") if says("without any password configured") => Failure::Refused(format!(
             "Redis at {address} has no password: set requirepass, or connect without a password"
         )),
-        // Only the code is shown, because a server that does not know AUTH quotes its arguments.
+        // Only the code is shown, because a server that does not know AUTH quotes the command's arguments, including the password.
         Some(code) if error.kind() == ErrorKind::AuthenticationFailed => Failure::Refused(format!(
             "Redis at {address} answered AUTH with {code}: check that it accepts passwords, and runs version 6.2 or later"
         )),

@@ -9,7 +9,8 @@ use crate::RedisOptions;
 use crate::reader::Reader;
 use crate::source::{RedisReceipt, Source};
 
-/// A member of a consumer group with a single active consumer: one member reads the stream in order, and a standby takes over when it ends.
+/// A member of a consumer group with a single active consumer: one member reads the stream in order, and a standby takes over when that
+/// member stops.
 ///
 /// The deadline of a delivery is extended until it is acknowledged, or its receipt is dropped.
 #[derive(Debug)]

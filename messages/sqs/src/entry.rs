@@ -78,15 +78,15 @@ impl Entry {
     }
 }
 
-/// Reads a message of this library, or of another producer that follows CloudEvents.
+/// Parses a message written by this library, or by another producer that follows CloudEvents.
 pub(crate) fn read(received: Received, topic: &str) -> Result<Message, Unreadable> {
     let attributes = received.message_attributes.unwrap_or_default();
     let mut system = received.attributes.unwrap_or_default();
     let group = system.remove(&MessageSystemAttributeName::MessageGroupId);
     let header = |name: &str| match attributes.get(name) {
         Some(attribute) => text(attribute),
-        // Other producers may set only the message group.
-        None if name == SUBJECT => group.clone(),
+        // Other producers may set only the message group. The placeholder group of keyless messages does not count as a key.
+        None if name == SUBJECT => group.clone().filter(|group| *group != accepted_id("")),
         None => None,
     };
     let body = Bytes::from(received.body.unwrap_or_default());
@@ -257,5 +257,12 @@ mod tests {
             let failure = Entry::of(&too_large).unwrap_err();
             assert!(matches!(failure, Failure::Refused(reason) if reason.contains("1 MiB")));
         }
+    }
+
+    #[test]
+    fn a_message_with_an_empty_key_has_its_id_as_key() {
+        let sent = message("", b"{}");
+        let entry = Entry::of(&sent).unwrap();
+        assert_eq!(read(received(entry), "orders").unwrap().key, sent.id);
     }
 }

@@ -11,7 +11,7 @@ use unanimo_messages::border::trim_secret;
 pub(crate) struct KeyFile(pub(crate) PathBuf);
 
 impl KeyFile {
-    /// The errors do not quote the file, because it has a secret.
+    /// The errors do not quote the file's content, which is a secret.
     async fn read(&self) -> Result<Credentials, String> {
         let file = self.0.display();
         let text = tokio::fs::read_to_string(&self.0).await;

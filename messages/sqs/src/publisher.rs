@@ -16,7 +16,7 @@ use crate::queue::{self, Queue};
 #[derive(Debug)]
 pub struct SqsPublisher {
     options: SqsOptions,
-    /// The queues that were found, by topic.
+    /// Cache of queue lookups, by topic.
     queues: Mutex<HashMap<String, Queue>>,
 }
 
@@ -78,7 +78,7 @@ impl Publisher for SqsPublisher {
         let within = self.options.confirm_timeout;
         timeout(within, self.store(message)).await.unwrap_or_else(|_| {
             let reason = format!(
-                "SQS has not confirmed a message within {within:?}: check the network, and the endpoint of the client"
+                "publish to SQS timed out after {within:?}: check the network, and the endpoint of the client"
             );
             Err(PublishError::Unavailable { reason })
         })

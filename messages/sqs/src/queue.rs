@@ -70,7 +70,7 @@ where
              aws sqs create-queue --queue-name {queue} --attributes FifoQueue=true"
         )),
         "AccessDenied" | "AccessDeniedException" => Failure::Refused(format!(
-            "SQS refuses the client's role: {detail}. Permit the action on the queue {queue} in the role's policy"
+            "SQS denied access for the client's role: {detail}. Permit the action on the queue {queue} in the role's policy"
         )),
         "RequestThrottled" | "ThrottlingException" => Failure::Unavailable(format!(
             "SQS throttles requests for the queue {queue}: {detail}. Set its attributes \

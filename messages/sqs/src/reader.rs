@@ -122,11 +122,11 @@ async fn extend_deadlines(source: &Source) {
         let extended = join_all(handles.chunks(BATCH).map(|handles| source.extend(handles)));
         let extended: Result<(), Failure> = match timeout(every, extended).await {
             Ok(extended) => extended.into_iter().collect(),
-            Err(_) => Err(Failure::Unavailable(format!("no answer within {every:?}"))),
+            Err(_) => Err(Failure::Unavailable(format!("timed out after {every:?}"))),
         };
         match extended {
             Ok(()) => {}
-            // No other call reveals that the role lacks this permission.
+            // Warns once, because no other call reveals that the role lacks the permission to extend visibility timeouts.
             Err(Failure::Refused(error)) if !has_warned => {
                 has_warned = true;
                 tracing::warn!(topic = source.topic, %error, "cannot extend visibility timeouts; slow messages are redelivered");

@@ -11,8 +11,8 @@ use super::limits::prefetch_limit;
 /// Total size of the held deliveries at which the subscription stops receiving. The last receive may exceed it.
 const BYTES: usize = 32 << 20;
 
-/// Deliveries by their position at the broker. Each is removed when its [`Hold`] is dropped. Until then the subscription extends its
-/// deadline, and ignores redeliveries of it.
+/// Deliveries by their position at the broker. Each is removed when its [`Hold`] is dropped. Until then the subscription extends the
+/// delivery's deadline, and ignores redeliveries of the message.
 #[derive(Debug)]
 pub struct HeldDeliveries<P, V = ()> {
     deliveries: Mutex<BTreeMap<P, HeldDelivery<V>>>,

@@ -101,7 +101,7 @@ fn client_config(folder: Option<&Path>) -> Result<ClientConfig, String> {
 ///
 /// # Errors
 ///
-/// Why the file cannot be used, without its name.
+/// The file cannot be used. The error gives the reason, but not the file's name.
 pub fn file_roots(file: &Path) -> Result<RootCertStore, String> {
     let mut roots = RootCertStore::empty();
     for certificate in certificates(file)? {
@@ -122,7 +122,7 @@ pub fn system_roots() -> RootCertStore {
 ///
 /// # Errors
 ///
-/// The cryptographic provider lacks a version of TLS.
+/// The cryptographic provider does not support the default TLS versions.
 pub fn trust(roots: RootCertStore) -> Result<ConfigBuilder<ClientConfig, WantsClientCert>, String> {
     let config = ClientConfig::builder_with_provider(Arc::new(provider()));
     let config = config.with_safe_default_protocol_versions();
@@ -156,7 +156,7 @@ fn describe_pem_error(error: &pem::Error, what: &str) -> String {
 /// The cryptographic provider. It is passed to rustls explicitly, because a program with several providers has no default.
 #[allow(
     deprecated,
-    reason = "it has no post-quantum key exchange, and builds without cmake in seconds"
+    reason = "ring has no post-quantum key exchange, and builds without cmake in seconds"
 )]
 fn provider() -> CryptoProvider {
     rustls::crypto::ring::default_provider()

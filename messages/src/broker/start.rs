@@ -16,7 +16,8 @@ impl Start {
     /// broker may have lost an earlier subscription, and starting at the first message would repeat the effects of messages that are
     /// older than the inbox's deduplication window.
     ///
-    /// `has_subscribed` means that this process has used the subscription before. In that case it is not new: the broker has lost it.
+    /// `has_subscribed` means that this process has used the subscription before. In that case the subscription is not new: the broker has
+    /// lost it.
     ///
     /// # Errors
     ///

@@ -133,7 +133,7 @@ impl<R: Send + 'static, D: Database> InFlight<R, D> {
     }
 }
 
-/// Treats a message with a NUL as unreadable, because PostgreSQL could not store it as a dead letter.
+/// Treats a message with a NUL in a header as unreadable, because PostgreSQL could not store it as a dead letter.
 fn without_nul(message: Message) -> MessageResult {
     let optional = [&message.trace_parent, &message.transaction]
         .into_iter()

@@ -23,7 +23,7 @@ impl<T> KeyQueues<T> {
         self.len
     }
 
-    /// Adds a message. Returns it if its key is free.
+    /// Adds a message. Returns it for immediate handling if no other message of its key is being handled.
     pub(super) fn add(&mut self, ordering_key: &str, message: T) -> Option<T> {
         self.len += 1;
         if let Some(waiting) = self.waiting.get_mut(ordering_key) {

@@ -1,4 +1,4 @@
-//! The metrics of a consumer, with its name as a label. The README explains them, and a test checks that it names exactly these metrics.
+//! The metrics of a consumer, with its name as a label. A test checks that the README documents exactly these metrics.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -71,7 +71,7 @@ impl ConsumerMetrics {
     /// Counts a handled message, and records its age.
     pub(super) fn handle(&self, created: SystemTime) {
         self.handled.increment(1);
-        // The epoch stands for an unknown time.
+        // The Unix epoch stands for an unknown time.
         if created != UNIX_EPOCH {
             self.age.record(created.elapsed().unwrap_or_default());
         }

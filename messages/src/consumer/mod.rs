@@ -129,7 +129,7 @@ impl<S: Subscriber, D: Database> Consumer<S, D> {
             tracing::warn!(%consumer, "handlers cancelled after {stop_timeout:?}; their messages will be redelivered");
         }
         drop(background);
-        // After this timeout the broker treats the stop as a crash, which loses no message.
+        // If the close times out, the broker treats the stop as a crash, which loses no message.
         let remaining = stop_timeout.saturating_sub(stopped_at.elapsed());
         let _ = timeout(remaining, reception.into_subscriber().close()).await;
     }

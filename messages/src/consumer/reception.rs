@@ -125,7 +125,7 @@ impl<S: Subscriber, D: Database> ReceiveLoop<S, D> {
         };
         let acknowledged = self.acknowledging.note(match acknowledged {
             Ok(acknowledged) => acknowledged.map_err(Into::into),
-            Err(_) => Err(format!("no answer within {ACKNOWLEDGE_TIMEOUT:?}").into()),
+            Err(_) => Err(format!("timed out after {ACKNOWLEDGE_TIMEOUT:?}").into()),
         });
         if acknowledged.is_some() {
             self.messages.note_acknowledged(connection);

@@ -26,8 +26,8 @@ use crate::sql::BoxError;
 /// Maximum attempts in memory. Their total backoff outlasts an election or the restart of a service. After `handler_timeout`
 /// there are no further attempts in memory, because later messages of the key would use up `in_flight`.
 const IN_MEMORY_ATTEMPTS: u32 = 5;
-/// After this many attempts, `room_needed` cuts a failing message's retries short: it gets one last attempt in memory. This many attempts
-/// are enough to get past a database deadlock.
+/// After this many attempts, `room_needed` cuts a failing message's retries short: it gets one last attempt in memory. Three attempts are
+/// enough to get past a database deadlock.
 const QUICK_ATTEMPTS: u32 = 3;
 /// Maximum backoff while the database is unavailable.
 const MAX_OUTAGE_BACKOFF: Duration = Duration::from_secs(5);
@@ -91,7 +91,7 @@ enum SettleError {
     /// The database is unavailable.
     Unavailable(BoxError),
     /// The message cannot be stored with the dead letters, although the preceding query succeeded. The error persists if the database role
-    /// lacks the right to insert, or if the message is too large for the server.
+    /// lacks the INSERT privilege, or if the message is too large for the server.
     NotStored(BoxError),
 }
 
@@ -308,7 +308,7 @@ impl<D: Database> Work<D> {
         let consumer = self.inbox.consumer();
         tracing::warn!(
             %consumer, message = %id, %topic, %error,
-            "cannot store a message in the dead-letter table; retrying, and its key is blocked: check the rights on the tables \
+            "cannot store a message in the dead-letter table; retrying, and its key is blocked: check the privileges on the tables \
              (consumer_tables), and on MariaDB max_allowed_packet"
         );
     }

@@ -114,7 +114,7 @@ impl<D: Database> DeadLetters<D> {
         Ok(())
     }
 
-    /// Retries all messages of a consumer that wait for an operator, except unreadable ones. Returns their number.
+    /// Retries all messages of a consumer that wait for an operator, except unreadable ones. Returns their count.
     ///
     /// # Errors
     ///

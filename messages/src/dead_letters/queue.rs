@@ -20,7 +20,6 @@ use crate::sql::{BoxError, Sql as _, Value};
 /// process claims the key.
 pub(crate) const LEASE: Duration = Duration::from_secs(10);
 
-/// The blocked keys of a consumer.
 pub(crate) struct Queue<D: Database> {
     consumer: String,
     pool: Pool<D>,
@@ -312,7 +311,7 @@ impl<D: Database> Queue<D> {
             let key = (self.consumer.as_str(), claim.ordering_key.as_str());
             let sql = &mut lease.connection;
             begin_read_committed(sql).await?;
-            // A promoted standby that lacks the message may have given its number to another one.
+            // Verifies the stored id, because a promoted standby that lacks this message may have reused its number for another message.
             let stored = sql
                 .query(tables::READ_ID.text(sql.dialect()), &[Value::Integer(number)])
                 .await?;

@@ -190,7 +190,7 @@ pub(super) static READ_FIRST: Statement = select_first!(
     "number, id, source, topic, message_key, kind, made_at, trace_parent, transaction, payload, unreadable"
 );
 
-/// The id and the source of the message with a number.
+/// The id and the source of the message with the given number.
 pub(super) static READ_ID: Statement =
     Statement::new("select id, source from unanimo_dead_letters where number = $1");
 

@@ -105,7 +105,7 @@ pub struct MariaDbConnection {
 
 impl Drop for MariaDbConnection {
     /// Kills the session if a statement may be running. The server does not notice a closed socket while it waits for a row lock, so
-    /// abandoned sessions would keep their locks, and fill the server.
+    /// abandoned sessions would keep their locks, and exhaust the server's connections.
     fn drop(&mut self) {
         if !self.connection.is_usable()
             && let Ok(runtime) = Handle::try_current()
@@ -164,7 +164,8 @@ impl Connection for MariaDbConnection {
     }
 
     async fn begin(&mut self) -> Result<(), BoxError> {
-        // Outside of this transaction the service may end its own, so a reply's status proves nothing.
+        // Checks explicitly that the driver is not returning replies to earlier statements. A reply's transaction status cannot reveal that
+        // here, because the service may have begun and ended transactions of its own.
         self.connection.check_replies().await?;
         let begin = if self.has_begun { BEGIN_AGAIN } else { BEGIN };
         self.has_begun = true;

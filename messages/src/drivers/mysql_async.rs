@@ -127,7 +127,7 @@ mod tests {
                 "select ?, from_base64(?), from_base64(?) from unanimo_sagas",
                 sent([b"/wA=", b"w6Q="]),
             ),
-            // The positions of the parameters are unclear.
+            // A question mark that is not a parameter disables the encoding.
             (
                 "select ?, ?, ?, 'why?'",
                 "select ?, ?, ?, 'why?'",

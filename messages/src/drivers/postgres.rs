@@ -226,7 +226,7 @@ impl Connection for PostgresConnection {
 
     async fn rollback(&mut self) -> Result<(), BoxError> {
         self.has_begun = false;
-        // The error of a message that is rolled back does not matter.
+        // Ignores the error of a pipelined message, because the rollback discards that message anyway.
         let _ = self.pipeline.flush().await;
         Ok(self.batch_execute("rollback").await?)
     }
@@ -267,7 +267,7 @@ impl Connection for PostgresConnection {
     }
 }
 
-/// Fails unless the reply to a commit covers this many statements. After a refused `COPY` the server sends a spare, empty reply, which the
+/// Fails unless the reply to a commit covers this many statements. After a refused `COPY` the server sends an extra, empty reply, which the
 /// driver gives to the next statement.
 fn check_reply(reply: &[SimpleQueryMessage], statements: usize) -> Result<(), BoxError> {
     let is_complete =

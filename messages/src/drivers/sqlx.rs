@@ -41,8 +41,8 @@ macro_rules! ensure_open {
     };
 }
 
-/// Ends the transaction with statements that select `$echo`, and fails unless the reply has it. sqlx does not count the reply to a `COPY`
-/// whose `finish` is dropped, and gives each later statement the reply to its predecessor.
+/// Ends the transaction with statements that select `$echo`, and fails unless the reply contains that value. sqlx does not count the reply
+/// to a `COPY` whose `finish` is dropped, and gives each later statement the reply to its predecessor.
 macro_rules! end_with_echo {
     ($sqlx:ident, $connection:expr, $statements:literal, $echo:literal) => {{
         let rows = $sqlx::Executor::fetch_all($connection, $sqlx::raw_sql($statements)).await?;

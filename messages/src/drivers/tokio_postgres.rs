@@ -87,7 +87,7 @@ impl Sql for Transaction<'_> {
     }
 }
 
-/// Parameters for a prepared statement, which has their types.
+/// The parameters without their types, which a prepared statement already knows.
 pub(super) fn parameters<'a>(values: &'a [Value<'a>]) -> Vec<&'a (dyn ToSql + Sync)> {
     typed(values).into_iter().map(|(value, _)| value).collect()
 }

@@ -59,7 +59,7 @@ pub(super) const PERIOD: i64 = 16;
 impl From<&Message> for Mark {
     fn from(message: &Message) -> Self {
         let uuid = unique_uuid(&message.id);
-        // Other ids are unique only within their source.
+        // Adds the source unless the id is a globally unique UUID, because other ids are unique only within their source.
         let id = match &uuid {
             Some(uuid) => uuid.to_string(),
             None => {
@@ -153,7 +153,7 @@ mod tests {
         let own = Mark::from(&message(id, "shop", 5));
         let by_another_relay = Mark::from(&message(&id.to_uppercase(), "debezium", 6));
         assert_eq!(own, by_another_relay);
-        assert_eq!(own.day, 20_445, "the time in the id");
+        assert_eq!(own.day, 20_445, "the day must come from the timestamp in the id");
         let numbered = Mark::from(&message("7", "shop", 5));
         assert_eq!(numbered.day, 5);
         assert_ne!(numbered, Mark::from(&message("7", "warehouse", 5)));

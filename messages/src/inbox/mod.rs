@@ -88,7 +88,7 @@ impl Inbox {
     ///
     /// # Errors
     ///
-    /// The server cannot mark the message, or has waited too long. The transaction must be rolled back, and can then be retried.
+    /// The server cannot mark the message, or a lock wait has timed out. The transaction must be rolled back, and can then be retried.
     pub async fn once(&self, sql: &mut impl Sql, message: impl Into<Mark>) -> Result<bool, BoxError> {
         let is_new = self.mark(sql, &message.into()).await?;
         if !is_new {
@@ -125,8 +125,8 @@ impl Inbox {
         Ok(true)
     }
 
-    /// Whether the effects of a message are committed. Waits for deliveries in doubt, as [`once`](Self::once) does. Dropping the
-    /// connection removes the mark that this call has tried to insert.
+    /// Whether the effects of a message are committed. Waits for deliveries in doubt, as [`once`](Self::once) does. Probes by inserting the
+    /// mark; if the message is new, dropping the connection rolls that insert back.
     pub(crate) async fn has(
         &self,
         mut connection: impl Connection,
@@ -161,7 +161,7 @@ impl Inbox {
     ///
     /// # Errors
     ///
-    /// A table cannot be truncated: the role lacks the right `TRUNCATE` (`DROP` at MariaDB), or another session holds a lock on it for
+    /// A table cannot be truncated: the role lacks the `TRUNCATE` privilege (`DROP` on MariaDB), or another session holds a lock on it for
     /// more than a second. The next call retries, and until then the marks stay.
     pub async fn clean_up(&self, connection: &mut impl Connection) -> Result<usize, BoxError> {
         let today = self.keep_marks(connection).await?;

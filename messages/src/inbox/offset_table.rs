@@ -79,7 +79,7 @@ const MARIADB_COMPACT: &str = "set statement innodb_lock_wait_timeout = 0, sql_s
      straight_join unanimo_inbox_offsets o force index (primary) \
      on o.consumer = run.consumer and o.log = run.log and o.next_offset = run.next_offset";
 
-/// The consumer and the partition of some rows.
+/// The prefix of the primary key: consumer and partition.
 pub(super) type OffsetKey<'a> = [Value<'a>; 2];
 
 pub(super) type TableFuture<'a, T> = BoxFuture<'a, Result<T, BoxError>>;
@@ -127,7 +127,8 @@ impl<D: Database> OffsetTable for Pool<D> {
             let mut next = found.first().map(|row| row.integer(0));
             if let Some(next) = &mut next {
                 *next = first_uncovered(*next, &read_ranges(sql, key, *next).await?);
-                // A range or the checkpoint may be visible before it is durable. The commit of these writes returns only when both are.
+                // A range or the checkpoint may be visible before it is durable. The commit of these writes returns only when both are
+                // durable.
                 let values = [key[0], key[1], Value::Integer(*next)];
                 sql.execute(LOWER_CHECKPOINT.text(sql.dialect()), &values).await?;
                 write_checkpoint(sql, key, *next).await?;

@@ -1,4 +1,4 @@
-//! Handles a message by a distributed transaction.
+//! Handles a message in a distributed transaction.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -18,10 +18,10 @@ use crate::sql::BoxError;
 pub const HANDLED: &str = "the message was handled before";
 
 const MARK_MISSING: &str = "a branch has found the message's mark, but the database lacks it: the server has lost it in a crash, or the \
-                            branch marks the message in another database than the one passed to Inbox::submit";
+                            branch marks the message in a database other than the one passed to Inbox::submit";
 
 impl Inbox {
-    /// Handles a message by a distributed transaction: every branch commits, or none does.
+    /// Handles a message in a distributed transaction: every branch commits, or none does.
     ///
     /// One of the branches, usually the consumer's own service, marks the message in `database` with [`once`](Self::once), and votes No with
     /// the reason [`HANDLED`] if it is not new. The operation of this branch carries the [`Mark`]. So the mark, the effects in all services
@@ -54,7 +54,7 @@ impl Inbox {
                 (created_at > began && !is_duplicate(&reason)).then_some(reason)
             }
             Ok((_, Decision::Commit)) => return Ok(Decision::Commit),
-            // The operations differ from those of an earlier attempt with this key: the service was upgraded, or the mark has another
+            // The operations differ from those of an earlier attempt with this key: the service was upgraded, or the mark has a different
             // offset.
             Err(SubmitError::Refused {
                 reason: ErrorReason::RequestMismatch,
@@ -73,7 +73,7 @@ impl Inbox {
         let left = timeout.saturating_sub(started.elapsed());
         let submitted = client.submit(client.new_transaction(), branches, left).await;
         Ok(match submitted? {
-            // The branch has seen a mark that may not have been durable.
+            // Checks the database again, because the mark that the branch has seen may not have been durable.
             Decision::Abort(reason) if is_duplicate(&reason) => {
                 match self.has(database.connect().await?, message).await? {
                     true => Decision::Commit,

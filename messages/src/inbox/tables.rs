@@ -28,7 +28,6 @@ pub(super) struct DayTable {
 static POSTGRES: LazyLock<Vec<DayTable>> = LazyLock::new(|| create(Dialect::Postgres));
 static MARIADB: LazyLock<Vec<DayTable>> = LazyLock::new(|| create(Dialect::MariaDb));
 
-/// All tables.
 pub(super) fn all(dialect: Dialect) -> &'static [DayTable] {
     match dialect {
         Dialect::Postgres => &POSTGRES,
@@ -63,7 +62,7 @@ fn in_use(today: i64, window: i64) -> impl Iterator<Item = i64> {
 
 /// The index of the table that a day uses.
 fn index(day: i64) -> usize {
-    // The remainder is below the number of tables.
+    // The conversion cannot fail, because the remainder is below the number of tables.
     usize::try_from(day.rem_euclid(TABLES)).unwrap_or_default()
 }
 

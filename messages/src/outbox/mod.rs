@@ -41,7 +41,7 @@ static TABLES: Schema =
 /// Sends messages to one topic, in the SQL transactions of the service.
 ///
 /// A message becomes visible to the relay with the commit of its transaction. A branch of a distributed transaction commits after the
-/// decision. A `Reservation` commits its `reserve` before the decision, which may be an abort: send from its `confirm`.
+/// decision. In a `Reservation`, send from `confirm`, because `reserve` commits before the decision, which may be an abort.
 ///
 /// # Order
 ///
@@ -82,7 +82,7 @@ struct Headers {
 /// The message is not in the outbox.
 #[derive(Debug, Error)]
 pub enum SendError {
-    /// A text is empty, too long, or has a control character, which no header carries. Nothing was written, and the transaction can
+    /// A text is empty, too long, or has a control character, which headers do not allow. Nothing was written, and the transaction can
     /// continue.
     #[error("the message's {name} {problem}")]
     Malformed {
@@ -203,7 +203,7 @@ impl Outbox {
     ///
     /// # Errors
     ///
-    /// The database refuses it.
+    /// The database cannot create a table.
     pub async fn create_tables(sql: &mut impl Sql) -> Result<(), BoxError> {
         TABLES.create(sql).await
     }

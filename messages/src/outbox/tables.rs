@@ -4,7 +4,7 @@ use crate::sql::Dialect;
 
 /// The messages that the broker has not confirmed.
 ///
-/// Each row is deleted soon after it was written, so autovacuum is triggered by the number of rows, not by a share of the table.
+/// Each row is deleted soon after it was written, so autovacuum is triggered by the number of rows, not by a fraction of the table.
 /// The relay uses `written_by` to find the rows that were committed since a snapshot.
 const POSTGRES: &str = "create table if not exists unanimo_outbox (
     id uuid not null,

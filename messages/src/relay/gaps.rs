@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::mem::take;
 use std::ops::RangeInclusive;
 
-/// Number of gaps beyond which neighbours are merged, and the positions between them are read again.
+/// Above this many gaps, neighbouring gaps are merged, so the positions between them are read again.
 const GAPS: usize = 500;
 
 /// Maximum size of `Gaps::undeleted`: twice the number of messages that a relay holds in memory. Any further rows are ones that the relay

@@ -90,10 +90,10 @@ impl Log {
         if self.unseen.is_empty() {
             self.reread_backoff.reset();
         }
-        let pause = self.reread_backoff.next_delay();
+        let delay = self.reread_backoff.next_delay();
         tokio::select! {
             Some(transaction) = self.committed.recv() => self.unseen.push(transaction),
-            () = sleep(pause), if !self.unseen.is_empty() => {}
+            () = sleep(delay), if !self.unseen.is_empty() => {}
             else => pending().await,
         }
     }
@@ -121,7 +121,7 @@ fn is_visible_in(snapshot: &str, transaction: u32) -> bool {
     numbers().next().is_some_and(is_before) && !numbers().any(|running| running == transaction)
 }
 
-/// Reads the log.
+/// The task that reads the logical replication stream.
 struct Follower {
     connector: Arc<Connector>,
     committed: mpsc::Sender<u32>,
@@ -228,7 +228,7 @@ async fn publication(sql: &Sql) -> Result<(String, String), BoxError> {
         sql.client().batch_execute(&create).await.map_err(|error| {
             let error = error_chain(&error);
             format!(
-                "cannot create a publication: {error}. Run as the table's owner, with the right CREATE on the database:\n{create};"
+                "cannot create a publication: {error}. Run as the table's owner, with the CREATE privilege on the database:\n{create};"
             )
         })?;
         name = sql.query_one(PUBLICATION, &[]).await?.try_get(0)?;
@@ -237,7 +237,7 @@ async fn publication(sql: &Sql) -> Result<(String, String), BoxError> {
     Ok((name, found.try_get(2)?))
 }
 
-/// Decodes the output of the plugin `pgoutput`, which has one transaction after the other, each after its commit.
+/// Decodes the output of the plugin `pgoutput`, which sends transactions one at a time, each after its commit.
 #[derive(Debug, Default)]
 struct Changes {
     /// The current transaction. None once its first message was reported.
@@ -274,7 +274,7 @@ mod tests {
             (4_294_967_280, true),
             (4_294_967_294, false),
             (4_294_967_295, true),
-            // Above 2^32.
+            // The lower 32 bits of an id that has wrapped around.
             (0, true),
             (1, false),
             (3, true),

@@ -230,7 +230,7 @@ impl Store for MariaDbStore {
         let has_more = found.len() == limit || taken.len() < found.len();
         let rows = self.outbox.messages(&wanted).await?;
         let newest = self.gaps.after() + 1;
-        // Only a page with messages may have to be read again.
+        // Saves the gaps for a reread, which only a page with messages can need.
         let before = (!rows.is_empty()).then(|| self.gaps.clone());
         must_read_gaps |= self.gaps.close(&taken) || !rows.is_empty();
         if must_read_gaps {
@@ -355,7 +355,7 @@ impl MariaDbOutbox {
             ),
             (
                 is_read_only,
-                "read_only is on: the server is a replica, where no message can be deleted. Name the primary",
+                "read_only is on: the server is a replica, where no message can be deleted. Connect to the primary",
             ),
             (
                 logs_statements,

@@ -1,4 +1,4 @@
-//! The metrics of the relay. The readme explains them, and a test compares the two.
+//! The metrics of the relay. A test checks that the readme documents exactly these metrics.
 
 use std::time::SystemTime;
 

@@ -53,7 +53,7 @@ const MAX_BACKOFF: Duration = Duration::from_secs(10);
 /// - **An unavailable topic, such as a full queue, does not stop the others**, as long as fewer than 512 are unavailable, and
 ///   their first messages take less than 128 MiB together. Beyond that all topics wait until one recovers.
 ///
-/// Dropping it stops the relay.
+/// Dropping this handle stops the relay.
 #[derive(Debug)]
 pub struct Relay {
     stop: watch::Sender<bool>,
@@ -93,7 +93,7 @@ impl Relay {
     pub async fn stop(mut self) {
         self.stop.send_replace(true);
         if let Some(task) = self.task.take() {
-            // The task does not panic, and is not cancelled.
+            // The join cannot fail, because the task neither panics nor is cancelled.
             let _ = task.await;
         }
     }
@@ -121,7 +121,6 @@ impl Drop for Relay {
     }
 }
 
-/// The parts of a running relay.
 struct RelayTask<D, P> {
     database: Arc<D>,
     publisher: Arc<P>,

@@ -265,7 +265,7 @@ impl Store for PostgresStore {
             }
         };
         let first = found.first().ok_or("the database returned no snapshot")?;
-        // A new table has another lock, and its rows may have transaction ids that precede `read_until`.
+        // A recreated table has a different advisory lock, and its rows may have transaction ids that precede `read_until`.
         if first.try_get::<_, u32>(12)? != self.table {
             return Err("the table unanimo_outbox was recreated".into());
         }
@@ -433,7 +433,7 @@ mod tests {
 
     use super::*;
 
-    /// Opens an outbox on its own server, which runs until the first value is dropped.
+    /// Opens an outbox on its own server, which runs until the first element of the returned tuple is dropped.
     async fn open_store(settings: &[(&str, &str)]) -> ((PostgresServer, tempfile::TempDir), PostgresStore) {
         let folder = tempfile::tempdir().unwrap();
         let server = PostgresServer::start(&folder.path().join("server"), settings).unwrap();
@@ -475,7 +475,7 @@ mod tests {
         outbox.sql.client().batch_execute(reset).await.unwrap();
         assert!(
             read_plan_has(&outbox, "Gather").await,
-            "the plan is serial even without max_parallel_workers_per_gather"
+            "the plan is serial even with parallel workers enabled"
         );
     }
 

@@ -319,7 +319,7 @@ impl Queues {
         self.release(deleted.iter().copied());
     }
 
-    /// The refusals that have to be stored. After that the caller passes their number to [`forget_refusals`](Self::forget_refusals).
+    /// The refusals that have to be stored. After that the caller passes their count to [`forget_refusals`](Self::forget_refusals).
     pub(crate) fn refused(&self) -> Vec<Refusal> {
         self.refused.clone()
     }
@@ -329,7 +329,7 @@ impl Queues {
         self.refused.drain(..refusals);
     }
 
-    /// Whether the next read has to start at the beginning of the outbox, because dropped messages can be sent. The call resets this.
+    /// Whether the next read has to start at the beginning of the outbox, because dropped messages can be sent. The call clears the flag.
     pub(crate) fn must_rewind(&mut self) -> bool {
         let must_read = std::mem::take(&mut self.must_rewind);
         if must_read {
@@ -537,7 +537,7 @@ pub(crate) mod tests {
         assert_eq!(world.sent(), "full/b2");
         world.confirm("full/b2");
         assert!(!world.queues.is_unavailable("full"));
-        // Skipped until the dropped messages were read again.
+        // New messages of the topic `full` are skipped until its dropped messages have been read again.
         world.add("full/a8 d9");
         assert_eq!(world.sent(), "d9");
         assert_eq!(world.queues.excluded_topics(), ["full"]);
@@ -562,7 +562,7 @@ pub(crate) mod tests {
         world.confirm("b2");
         world.queues.end_pass();
         assert!(world.queues.must_rewind());
-        // Read again while the first call still runs.
+        // The outbox is read again while the first publish is still in flight.
         world.add("a1 b2 a3");
         assert_eq!(world.sent(), "");
         world.fail("a1");

@@ -15,7 +15,7 @@ use crate::sql::BoxError;
 /// On MariaDB all calls fail after one was cancelled or has timed out: drop this value, which releases its row locks, and connect again.
 pub struct Refusals {
     outbox: OutboxConnection,
-    /// Stays set if a call of `discard` fails or is cancelled, so that the next change rolls its transaction back.
+    /// Stays set if a call of `discard` fails or is cancelled, so that the next call rolls its transaction back.
     is_in_transaction: bool,
 }
 
@@ -60,6 +60,7 @@ impl Refusals {
     ///
     /// The database failed.
     pub async fn list(&mut self, after: i64, limit: u16) -> Result<Vec<RefusedMessage>, BoxError> {
+        self.roll_back_unfinished().await?;
         let limit = limit.into();
         match &mut self.outbox {
             #[cfg(feature = "mariadb")]
@@ -85,6 +86,7 @@ impl Refusals {
     ///
     /// The database failed.
     pub async fn count_behind(&mut self, number: i64) -> Result<u64, BoxError> {
+        self.roll_back_unfinished().await?;
         let count = format!(
             "select count(*) from unanimo_outbox one join unanimo_outbox_refused refused \
              on refused.aggregatetype = one.aggregatetype and refused.aggregateid = one.aggregateid \
@@ -105,6 +107,7 @@ impl Refusals {
     ///
     /// The database failed.
     pub async fn count_behind_each(&mut self) -> Result<HashMap<i64, u64>, BoxError> {
+        self.roll_back_unfinished().await?;
         let counts: Vec<(i64, i64)> = match &mut self.outbox {
             #[cfg(feature = "mariadb")]
             OutboxConnection::MariaDb(outbox) => outbox.rows(MARIADB_COUNT_BEHIND_EACH).await?,
@@ -129,7 +132,7 @@ impl Refusals {
         Ok(self.change(&release(number)).await? > 0)
     }
 
-    /// Lets the relay send all refused messages again. Returns their number.
+    /// Lets the relay send all refused messages again. Returns their count.
     ///
     /// # Errors
     ///
@@ -150,7 +153,7 @@ impl Refusals {
         let discarded = self.release_without(number).await;
         match discarded {
             Ok(_) => self.is_in_transaction = false,
-            // The first error names the cause.
+            // Ignores an error of the rollback, because the original error names the cause.
             Err(_) => drop(self.roll_back_unfinished().await),
         }
         discarded

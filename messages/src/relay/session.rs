@@ -251,7 +251,7 @@ async fn call<P: Publisher>(publisher: Arc<P>, row: OutboxRow) -> Call {
     let result = match AssertUnwindSafe(publishing).catch_unwind().await {
         Ok(Ok(result)) => result,
         Ok(Err(_)) => Err(PublishError::Unavailable {
-            reason: format!("no answer within {CALL_TIMEOUT:?}"),
+            reason: format!("publish timed out after {CALL_TIMEOUT:?}"),
         }),
         Err(_) => Err(PublishError::Refused {
             reason: "the publisher panicked; see the log for the panic message".to_owned(),

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use crate::relay::queues::{OutboxRow, Refusal};
 use crate::sql::BoxError;
 
-/// The error with which a relay leaves a demoted primary.
+/// The error that makes a relay disconnect from a demoted primary.
 pub(crate) const READ_ONLY: &str = "the server has become read-only, as after a switchover";
 
 /// The address of an outbox.
@@ -52,7 +52,6 @@ pub(crate) trait Store: Send {
     /// Stores these refusals, which stops their keys.
     fn stop(&mut self, refusals: &[Refusal]) -> impl Future<Output = Result<(), BoxError>> + Send;
 
-    /// Counts the keys that are stopped.
     fn count_stopped(&mut self) -> impl Future<Output = Result<u64, BoxError>> + Send;
 }
 

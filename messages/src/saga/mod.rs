@@ -39,7 +39,7 @@ use worker::{Worker, encode};
 
 /// Maximum bytes of the name of a saga, and of an id.
 const MAX_BYTES: usize = 128;
-/// Time to store a step, in addition to the step's own timeout.
+/// Time to store a step's result, in addition to the step's own timeout.
 const STORE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Default retention of ended sagas.
 const RETENTION: Duration = Duration::from_secs(30 * 24 * 60 * 60);
@@ -50,8 +50,8 @@ type MessageHandler<S> = Box<dyn Fn(&mut S, &Message) -> Result<(), BoxError> + 
 /// A kind of saga: its steps, which change a state `S` and run on connections `C`.
 ///
 /// The state is stored as JSON between the steps. If an earlier version of the service has begun a saga, the current version continues it
-/// with its own steps, which it finds by name. So a new version keeps the names and the order of the steps, and the fields of the state.
-/// It may add steps, and fields with a default.
+/// with its own steps, which it finds by name. So a new version must keep the names and the order of the steps, and the fields of the
+/// state. It may add steps, and fields with a default.
 pub struct Saga<C, S> {
     name: String,
     plan: Plan<C, S>,
@@ -128,9 +128,12 @@ where
     ///
     /// # Errors
     ///
-    /// The id is empty, has a control character or more than 128 bytes, or the state has more than 8 MiB: nothing was written. Or the
-    /// database refuses it, and the transaction has to be rolled back.
+    /// The saga has no steps, the id is empty, has a control character or more than 128 bytes, or the state has more than 8 MiB: nothing
+    /// was written. Or a statement has failed, and the transaction has to be rolled back.
     pub async fn begin(&self, sql: &mut impl Sql, id: &str, state: &S) -> Result<bool, BoxError> {
+        if self.plan.0.is_empty() {
+            return Err(format!("the saga {} has no steps: add them with Saga::step", self.name).into());
+        }
         if let Some(problem) = header_problem(id) {
             return Err(format!("the id of the saga {problem}").into());
         }

@@ -37,7 +37,7 @@ pub struct Instance {
     pub step: String,
     /// When the saga reached that step, or its end.
     pub since: SystemTime,
-    /// The reason of the compensation.
+    /// The reason for the compensation.
     pub reason: Option<String>,
     /// The error of the last attempt, while the saga retries or needs an operator.
     pub error: Option<String>,
@@ -206,7 +206,7 @@ pub(super) async fn send_command(
     if !record.is_over() {
         let mut revision = record.revision;
         if command != Command::Run {
-            // The failed command is retried before the new one. The new revision makes it outdated, so the saga ignores it.
+            // The failed command is retried before the new one. Raising the revision makes the saga ignore the failed command.
             revision = record.next_operator_revision();
             let values = [
                 Value::Integer(revision),

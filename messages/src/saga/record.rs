@@ -82,7 +82,8 @@ impl Record {
 
     /// Whether a command for this revision is still valid.
     pub(super) fn accepts(&self, command: Command, revision: i64) -> bool {
-        // After a service's message the saga sends a new `Run`, but does not resend an operator's command, so that must stay valid.
+        // After a service's message the saga sends a new `Run`, but does not resend an operator's command, so the operator's command must
+        // stay valid.
         let survives_messages = command != Command::Run && revision == self.command_revision();
         !self.is_over() && (revision == self.revision || survives_messages)
     }
@@ -98,8 +99,8 @@ impl Record {
         ((self.revision / COMMAND_STRIDE + 2) & !1) * COMMAND_STRIDE
     }
 
-    /// The same for an operator's command: an odd number of strides. A failover may lose the change but not the command, which must then
-    /// not match a later step.
+    /// The same for an operator's command: an odd number of strides. A failover may lose the new revision although the broker already has
+    /// the command. The parity keeps that command from matching a later step.
     pub(super) fn next_operator_revision(&self) -> i64 {
         ((self.revision / COMMAND_STRIDE + 1) | 1) * COMMAND_STRIDE
     }

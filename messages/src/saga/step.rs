@@ -35,7 +35,7 @@ impl Progress {
 /// The idempotency keys for a call to an external service, so that a retried call has no further effect.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CallKeys {
-    /// The key of this call, equal in all attempts. A compensation has another key than its step. At most 128 printable ASCII
+    /// The key of this call, equal in all attempts. A compensation's key differs from its step's. At most 128 printable ASCII
     /// characters.
     pub call: String,
     /// The key with which the step made its call. The compensation uses it to find what to undo, which may be nothing. Since a request of

@@ -134,7 +134,7 @@ const FORGET_MARIADB: &str = "set statement sql_safe_updates = 0 for delete s fr
      where saga = ? and due <= ? and status in ('finished', 'compensated') order by due limit 1000 for update skip locked) ended \
      straight_join unanimo_sagas s force index (primary) on s.saga = ended.saga and s.id = ended.id";
 
-/// The condition subtracts, because adding a long limit would overflow.
+/// The condition compares `due - since` with the limit, because `since + limit` would overflow for a large limit.
 const APPLY_LIMIT_POSTGRES: &str = "update unanimo_sagas set due = since + $1 where saga = $2 and id = any(array(\
      select id from unanimo_sagas where saga = $2 and status = 'running' and step = $3 and due - since > $4 \
      limit 1000 for no key update skip locked))";

@@ -19,7 +19,7 @@ use crate::sql::{BoxError, Sql as _, Value};
 
 /// Interval at which a process looks for sagas that are due.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// Interval at which a process applies its steps' limits to stored sagas. Processes of an earlier version may still store sagas after this
+/// Interval at which a process applies its step timeouts to stored sagas. Processes of an earlier version may still store sagas after this
 /// process has started.
 const APPLY_LIMITS_INTERVAL: Duration = Duration::from_secs(3600);
 /// Maximum sagas in one query.

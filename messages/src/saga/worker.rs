@@ -33,7 +33,8 @@ const WITHOUT_AUTOCOMMIT: &str = "set autocommit = 0";
 const SAVEPOINT: &str = "savepoint unanimo_step";
 const RELEASE: &str = "release savepoint unanimo_step";
 
-/// Timeout of the check whether a failed step has committed. The check waits for the step's session, which may still run a statement.
+/// Timeout for checking whether a failed step has committed. The check waits for the step's session, which may still be running a
+/// statement.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The result of an attempt at a step, with the saga's new state.
@@ -151,7 +152,7 @@ impl<D: Database, S: Serialize + DeserializeOwned + Send + 'static> Worker<D, S>
         }
         let is_retried = attempt.is_err() && !is_late;
         if !is_retried && let Some((sql, current)) = self.open(message).await? {
-            // After lost commits the saga can reach the same revision again with another step or state.
+            // After lost commits the saga can reach the same revision again with a different step or state.
             if !current.is_same_attempt(&record) {
                 let step = record.step;
                 return Err(format!("the saga has changed during the step {step}, as after a failover; the step's result is discarded").into());
@@ -216,7 +217,7 @@ impl<D: Database, S: Serialize + DeserializeOwned + Send + 'static> Worker<D, S>
             ),
         };
         Err(PermanentError(format!(
-            "{problem}: check its effects and correct it, then {remedy}"
+            "{problem}: check its effects and fix its code, then {remedy}"
         ))
         .into())
     }

@@ -22,10 +22,10 @@ const KILLS: usize = 3;
 /// How long one process reads while another waits. Less than the 30 s after which NATS may let the other one read.
 const READ_ALONE: Duration = Duration::from_secs(15);
 
-/// The shortest timeout of a subscriber. A stall explains no failure that occurs sooner.
+/// The shortest timeout of a subscriber. A shorter stall cannot cause a failure.
 const MIN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Attempts to read beside a standby. A stall may use up two, because the second one waits for a redelivery.
+/// Maximum attempts of the standby test. A stall may use up two, because the second one waits for a redelivery.
 const ATTEMPTS: usize = 5;
 
 /// A message with all fields. Its key and payload contain characters that need encoding.
@@ -62,16 +62,17 @@ pub(crate) async fn unacknowledged_messages_are_redelivered_before_later_ones<S:
     }
     // Subscribes after the messages were published, because some brokers deliver no further message of a key until the earlier ones
     // are acknowledged.
-    let (begun, mut first) = (Instant::now(), subscribe());
+    let (mut progress, mut first) = (vec![Instant::now()], subscribe());
     let mut receipts = Vec::new();
     for n in 0..10 {
         let delivery = receive(&mut first).await;
         assert_eq!(number(&delivery), n);
         receipts.push(delivery.receipt);
+        progress.push(Instant::now());
     }
     match first.acknowledge(receipts.drain(..3).collect()).await {
         // After a stall the second process receives these messages, too.
-        Err(SubscribeError::Unavailable { .. }) if begun.elapsed() >= MIN_TIMEOUT => {}
+        Err(SubscribeError::Unavailable { .. }) if has_stalled(&progress) => {}
         acknowledged => acknowledged.unwrap(),
     }
     // As if the process had died.
@@ -82,6 +83,13 @@ pub(crate) async fn unacknowledged_messages_are_redelivered_before_later_ones<S:
         publish(publisher, &message(topic, "a", n)).await;
     }
     settle_in_order(3..20, &mut second).await;
+}
+
+/// Whether [`MIN_TIMEOUT`] has passed between two consecutive instants in `progress`, or since the last one.
+fn has_stalled(progress: &[Instant]) -> bool {
+    let mut times = progress.to_vec();
+    times.push(Instant::now());
+    times.windows(2).any(|step| step[1] - step[0] >= MIN_TIMEOUT)
 }
 
 /// Receives message `n`, and skips redeliveries of earlier ones. A stall of the machine may cause redeliveries even of acknowledged
@@ -102,34 +110,26 @@ pub(crate) async fn receive_nth<S: Subscriber>(n: usize, subscriber: &mut S) -> 
     timeout(TIMEOUT, receiving).await.unwrap()
 }
 
-/// Receives message `n`, and acknowledges it. Retries both if the acknowledgement was too late.
-pub(crate) async fn settle(n: usize, subscriber: &mut impl Subscriber) {
-    let settling = async {
-        loop {
-            let delivery = receive_nth(n, subscriber).await;
-            if subscriber.acknowledge(vec![delivery.receipt]).await.is_ok() {
-                return;
-            }
-        }
-    };
-    timeout(TIMEOUT, settling).await.unwrap();
-}
-
 /// Receives and acknowledges these messages, whose first deliveries must be in order. After a failed acknowledgement, prefetched messages
 /// precede the redelivery.
 pub(crate) async fn settle_in_order(numbers: Range<usize>, subscriber: &mut impl Subscriber) {
-    let mut next = numbers.start;
+    let (mut next, end) = (numbers.start, numbers.end);
     let mut unsettled: HashSet<usize> = numbers.collect();
-    let mut settled_at = Instant::now();
     while !unsettled.is_empty() {
-        assert!(settled_at.elapsed() < TIMEOUT, "cannot settle {unsettled:?}");
-        let delivery = receive(subscriber).await;
-        let n = number(&delivery);
-        assert!(n <= next, "{n} came before {next}");
-        next = next.max(n + 1);
-        if subscriber.acknowledge(vec![delivery.receipt]).await.is_ok() && unsettled.remove(&n) {
-            settled_at = Instant::now();
-        }
+        let settling_one = async {
+            loop {
+                let delivery = receive(subscriber).await;
+                let n = number(&delivery);
+                assert!(n <= next, "{n} came before {next}");
+                assert!(n < end, "{n} came before {unsettled:?} were settled");
+                next = next.max(n + 1);
+                if subscriber.acknowledge(vec![delivery.receipt]).await.is_ok() && unsettled.remove(&n) {
+                    return;
+                }
+            }
+        };
+        let settled = timeout(TIMEOUT, settling_one).await;
+        assert!(settled.is_ok(), "cannot settle {unsettled:?}");
     }
 }
 
@@ -158,9 +158,7 @@ pub(crate) async fn one_process_reads_at_a_time<S: Subscriber<Receipt: Debug>>(
             }
             Err(error) => error,
         };
-        progress.push(Instant::now());
-        let has_stalled = progress.windows(2).any(|step| step[1] - step[0] >= MIN_TIMEOUT);
-        assert!(has_stalled && attempt < ATTEMPTS, "{error}");
+        assert!(has_stalled(&progress) && attempt < ATTEMPTS, "{error}");
     }
 }
 
@@ -173,11 +171,12 @@ async fn read_with_standby<S: Subscriber<Receipt: Debug>>(
     let begun = Instant::now();
     let (mut first, mut receipts) = (subscribe(), VecDeque::new());
     // For some brokers the first acknowledgement opens a connection, which may time out.
-    settle(publish_next().await, &mut first).await;
+    let n = publish_next().await;
+    settle_in_order(n..n + 1, &mut first).await;
     receipts.push_back(receive_nth(publish_next().await, &mut first).await.receipt);
     acknowledge_all_but(unacknowledged, &mut receipts, &mut first).await?;
     if begun.elapsed() >= READ_ALONE {
-        return Err("no time is left to read beside the standby".to_owned());
+        return Err("READ_ALONE elapsed before the standby started".to_owned());
     }
 
     let mut second = subscribe();
@@ -197,7 +196,7 @@ async fn read_with_standby<S: Subscriber<Receipt: Debug>>(
     Ok(second)
 }
 
-/// Acknowledges all received messages but the last ones.
+/// Acknowledges all received messages but the last `kept`.
 async fn acknowledge_all_but<S: Subscriber>(
     kept: usize,
     receipts: &mut VecDeque<S::Receipt>,
@@ -218,7 +217,7 @@ pub(crate) async fn a_dropped_receipt_causes_redelivery(
 ) {
     publish(publisher, &message(topic, "a", 7)).await;
     assert_eq!(number(&receive(&mut subscriber).await), 7);
-    settle(7, &mut subscriber).await;
+    settle_in_order(7..8, &mut subscriber).await;
 }
 
 /// `restart` kills the server, and starts it again.

@@ -8,7 +8,6 @@ use unanimo_messages::{Message, PublishError, Publisher, SubscribeError, Subscri
 
 use crate::support::{TIMEOUT, is_timeout, message, next_delivery};
 
-/// Publishes a message.
 pub(crate) async fn publish(publisher: &impl Publisher, message: &Message) {
     outcome(publisher, message).await.unwrap();
 }

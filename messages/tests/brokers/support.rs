@@ -36,7 +36,12 @@ pub(crate) fn message(topic: &str, key: &str, n: usize) -> Message {
 
 /// Whether a connection attempt or a request has timed out, for example during a stall of the machine. The next one may succeed.
 pub(crate) fn is_timeout(reason: &str) -> bool {
-    let texts = ["answer within", "(timed out)", "operation timed out"];
+    let texts = [
+        "answer within",
+        "connection attempt timed out",
+        "(timed out)",
+        "operation timed out",
+    ];
     texts.into_iter().any(|text| reason.contains(text))
 }
 

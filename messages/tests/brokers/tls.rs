@@ -10,7 +10,7 @@ use rustls::server::WebPkiClientVerifier;
 use tokio_rustls::TlsAcceptor;
 use unanimo_messages::broker::file_roots;
 
-/// The proxy's side of TLS, which may demand a certificate of the client.
+/// The proxy's side of TLS, which requires a client certificate (mutual TLS) if `asks_clients`.
 pub(crate) fn acceptor(folder: &Path, asks_clients: bool) -> TlsAcceptor {
     #[allow(deprecated, reason = "the feature `broker` enables only this provider")]
     let provider = Arc::new(rustls::crypto::ring::default_provider());

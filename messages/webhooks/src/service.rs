@@ -123,7 +123,7 @@ impl<'a> SignedHeaders<'a> {
     /// Reads the headers. Fails if the id, the timestamp or the signature is missing, or if the timestamp is outside the tolerance.
     fn of(headers: &'a HeaderMap) -> Result<Self, Refusal> {
         let header = |name| headers.get(name).and_then(|value| value.to_str().ok());
-        // Svix sends the same scheme under its own names.
+        // Svix uses the same signature scheme with its own header names.
         let either = |name, alias| header(name).or_else(|| header(alias));
         let (Some(id), Some(timestamp), Some(signatures)) = (
             either("webhook-id", "svix-id").filter(|id| (1..=MAX_ID).contains(&id.len())),

@@ -20,7 +20,7 @@ const SECRET_BASE64: GeneralPurpose = GeneralPurpose::new(
 /// A secret that cannot be used.
 #[derive(Debug, Error)]
 pub enum SecretError {
-    /// It is not Base64, or is empty.
+    /// The secret is empty, or not valid Base64.
     #[error("invalid webhook secret: expected {SECRET_PREFIX} followed by Base64, as issued by the sender")]
     Unreadable,
     /// There is no secret.
@@ -45,7 +45,7 @@ impl SigningKey {
 pub(crate) struct Keys(Vec<Hmac<Sha256>>);
 
 impl Keys {
-    /// Reads secrets in the format in which senders show them.
+    /// Parses secrets in the format in which senders issue them, such as `whsec_…`.
     pub(crate) fn read<'a>(secrets: impl Iterator<Item = &'a str>) -> Result<Self, SecretError> {
         let keys = secrets.map(|secret| {
             let secret = secret.trim();

@@ -267,7 +267,11 @@ async fn a_changed_secret_needs_no_restart() {
     let (address, mut subscriber) = serve(options).await;
     let request = request("msg_1", KEY, 0, PAYLOAD);
     for _ in ["first", "repeated"] {
-        assert_eq!(send(address, &request).await.0, 503, "there is no file");
+        assert_eq!(
+            send(address, &request).await.0,
+            503,
+            "a missing secret file must yield 503"
+        );
     }
     let path = file.to_str().unwrap();
     assert_eq!(log::lines(&["cannot read webhook secrets", path]), 1);
@@ -275,7 +279,7 @@ async fn a_changed_secret_needs_no_restart() {
     assert_eq!(
         send(address, &request).await.0,
         503,
-        "the file has no valid secret"
+        "a file without a valid secret must yield 503"
     );
     assert_eq!(log::lines(&["cannot read webhook secrets", path]), 2);
     fs::write(&file, secret(b"old")).unwrap();

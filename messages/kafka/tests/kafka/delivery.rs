@@ -106,8 +106,8 @@ async fn joining_a_group_may_outlast_the_request_timeout() {
     create_topic(name, 1).await;
     let closed = network.groups.gate.lock().await;
     let mut subscriber = subscribe(options(&network), name);
-    // The wait exceeds the interval of connection checks (5 s) plus the timeout of a request (10 s). A stall of the machine may cause a
-    // failure, but not each time.
+    // The wait exceeds the interval of connection checks (5 s) plus the timeout of a request (10 s). The test retries, because a stall of
+    // the machine may fail an attempt.
     let mut failures = Vec::new();
     while let Ok(failure) = timeout(Duration::from_secs(17), subscriber.receive()).await {
         failures.push(failure.unwrap_err());
@@ -288,7 +288,7 @@ async fn a_closed_subscriber_has_left_its_group_before_the_process_exits() {
         first.acknowledge(vec![receipt]).await.unwrap();
         first.close().await;
     };
-    // The end of this runtime cancels its tasks, as an exit does.
+    // Dropping this runtime cancels its tasks, as a process exit does.
     let runtime = || {
         tokio::runtime::Builder::new_current_thread()
             .enable_all()

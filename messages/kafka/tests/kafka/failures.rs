@@ -30,7 +30,7 @@ async fn broker_with_one_message() -> (FakeBroker, KafkaOptions) {
     (broker, options)
 }
 
-/// Waits for the messages with these numbers, across failures. Holds their receipts, so that no offset is committed or rewound.
+/// Waits for the messages with these numbers, ignoring errors. Holds the receipts, so that no offset is committed or rewound.
 async fn until_received(subscriber: &mut KafkaSubscriber, mut missing: BTreeSet<usize>) {
     let mut held = Vec::new();
     let received = timeout(TIMEOUT, async {
@@ -203,7 +203,7 @@ async fn a_new_record_at_the_offset_of_a_held_one_is_delivered() {
 #[tokio::test]
 async fn a_running_subscriber_whose_group_loses_its_offsets_skips_no_messages() {
     let (broker, mut options) = broker_with_one_message().await;
-    // Leaves the group at offset 0.
+    // Acknowledges nothing, so the group's offset stays 0.
     drop(receive(&mut subscribe(options.clone(), "orders")).await);
     options.start = Some(Start::Next);
     let mut subscriber = subscribe(options, "orders");

@@ -1,4 +1,4 @@
-//! A member starts while a partition has no leader, or an open transaction.
+//! A member starts while a partition has no leader, or has an open transaction.
 
 use std::time::Duration;
 
@@ -51,7 +51,8 @@ async fn a_new_partition_without_a_leader_does_not_stop_the_others() {
     }
 }
 
-/// Receives the messages of partition 0 while partition 1 has no leader, and then the rest. `schema` is for stored offsets.
+/// Receives the messages of partition 0 while partition 1 has no leader, and then the rest. If `schema` is set, the subscriber stores its
+/// offsets in that database schema.
 async fn receive_around_an_outage(broker: &FakeBroker, options: KafkaOptions, schema: Option<&'static str>) {
     let publisher = KafkaPublisher::new(options.clone());
     for key in 0..8 {

@@ -74,7 +74,7 @@ async fn nothing_confirmed_is_lost_or_out_of_order_when_connections_are_cut() {
     .await;
 }
 
-/// Since NATS 2.11.6 the server does not answer a second request, so the process would take itself for the reader.
+/// Since NATS 2.11.6 the server drops a second pull request silently, so its sender would wrongly assume that it is the active reader.
 #[tokio::test]
 async fn a_second_process_stands_by_without_a_pull_request() {
     log::start();
@@ -82,7 +82,7 @@ async fn a_second_process_stands_by_without_a_pull_request() {
     let stream = create_stream(&url, topic, Config::default()).await;
     let mut first = NatsSubscriber::new(options(&url), topic, "billing");
     publish(&NatsPublisher::new(options(&url)), &message(topic, "a", 0)).await;
-    guarantees::settle(0, &mut first).await;
+    guarantees::settle_in_order(0..1, &mut first).await;
     let client = connect(&url).await;
     let subject = "$JS.API.CONSUMER.MSG.NEXT.standby.billing";
     // A single long request replaces the first reader, whose renewals would count as requests of the second process.
@@ -158,7 +158,7 @@ async fn subscribe_with_expiry(
     (NatsSubscriber::new(proxied, topic, "billing"), verbs)
 }
 
-/// While the reader waited for the reply to another request, a standby could take over beside it.
+/// If the reader waited for a round trip before renewing, a standby could take over meanwhile, and both would read.
 #[tokio::test]
 async fn a_pull_request_is_renewed_without_a_round_trip() {
     let (_subscriber, mut verbs) = subscribe_with_expiry("renewal", 1).await;
@@ -167,7 +167,7 @@ async fn a_pull_request_is_renewed_without_a_round_trip() {
     timeout(TIMEOUT, two_in_a_row).await.unwrap();
 }
 
-/// To the reader, the expiry arrives a second late, so a standby may have taken over.
+/// The pull request expires a second later than the reader expects, so a standby may have taken over.
 #[tokio::test]
 async fn a_late_renewal_checks_for_another_reader() {
     let (_subscriber, mut verbs) = subscribe_with_expiry("late-renewal", 31).await;

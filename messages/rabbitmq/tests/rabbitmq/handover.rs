@@ -77,7 +77,7 @@ async fn a_subscriber_that_is_dropped_while_it_subscribes_leaves_no_consumer() {
     let subscribing = async {
         let mut subscriber = RabbitMqSubscriber::new(proxy.options.clone(), "abandoned").unwrap();
         tokio::select! {
-            _ = receive(&mut subscriber) => panic!("the queue is empty"),
+            _ = receive(&mut subscriber) => panic!("received a message from an empty queue"),
             () = is_subscribing.notified() => drop(subscriber),
         }
         is_dropped.notify_one();

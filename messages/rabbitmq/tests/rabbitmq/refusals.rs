@@ -223,7 +223,7 @@ async fn errors_of_closed_channels_do_not_affect_later_messages() {
     for _ in 0..4 {
         refused(publisher.publish(&large).await);
     }
-    // The server has closed a channel under each id, so this attempt may fail, but it must not blame the message.
+    // Every channel id was last used by a channel that the server closed, so this attempt may fail, but it must not blame the message.
     let first = publisher.publish(&small).await;
     assert!(!matches!(first, Err(PublishError::Refused { .. })), "{first:?}");
     publisher.publish(&small).await.unwrap();
@@ -234,7 +234,7 @@ async fn a_message_with_a_binary_property_is_reported() {
     let server = SERVER.read().await;
     Admin::connect(&server).await.declare("binary", &[]).await;
     let proxy = Proxy::bind(&server).await;
-    // The client cannot send such a property, so the proxy changes the id.
+    // The client cannot send such a property, so the proxy makes the message id invalid UTF-8.
     let forwarding = proxy.forward(async |chunk| {
         while let Some(at) = find(chunk, b"binary-a-1") {
             chunk[at] = 0xff;
@@ -249,7 +249,7 @@ async fn a_message_with_a_binary_property_is_reported() {
         published = publisher.publish(&sent) => published.unwrap(),
     }
     let mut subscriber = subscriber(&server, "binary");
-    // The client drops its error if the connection fails while the subscription begins.
+    // Retries, because the client loses the parse error if the connection fails while the subscription begins.
     let reported = async {
         loop {
             let error = next_delivery(&mut subscriber).await.err().unwrap();

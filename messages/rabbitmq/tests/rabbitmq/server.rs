@@ -1,4 +1,4 @@
-//! The common server, and an administrator's connection to it.
+//! The shared server, and an administrator's connection to it.
 
 use std::sync::LazyLock;
 
@@ -11,7 +11,7 @@ use unanimo_messages_rabbitmq::{RabbitMqOptions, RabbitMqPublisher, RabbitMqSubs
 
 use crate::support::fresh_folder;
 
-/// The server of all tests. A test that stops or blocks it locks it exclusively.
+/// The server of all tests. A test that stops or blocks the server takes the write lock.
 pub(crate) static SERVER: LazyLock<RwLock<RabbitMqServer>> = LazyLock::new(|| {
     let folder = fresh_folder();
     let mut server = RabbitMqServer::create(&folder).unwrap();

@@ -77,7 +77,7 @@ async fn protected_mode_is_reported() {
     let forward = async {
         loop {
             let (mut near, _) = proxy.accept().await.unwrap();
-            // Redis takes every address but 127.0.0.1 for another host.
+            // Redis treats every address but 127.0.0.1 as a remote host.
             let socket = TcpSocket::new_v4().unwrap();
             socket.bind("127.0.0.2:0".parse().unwrap()).unwrap();
             // The client's first command arrives before the refusal, as it does over a network.
@@ -280,7 +280,7 @@ enum SecondMessage {
     TakenOver,
 }
 
-/// The order in which four messages arrive, if the reply with the subscriber's next two is lost.
+/// The order in which four messages arrive, if the reply that carries the subscriber's next two messages is lost.
 async fn order_after_lost_reply(topic: &str, second: SecondMessage) -> Vec<usize> {
     let url = SERVER.url();
     let publisher = RedisPublisher::new(options(&url));

@@ -50,7 +50,7 @@ pub(crate) async fn run(url: &str, command: &str) -> Result<Value, RedisError> {
 /// Acknowledges a message. First opens the connection with retries, because a stalled disk would time out its handshake.
 pub(crate) async fn acknowledge(subscriber: &mut RedisSubscriber, receipt: RedisReceipt) {
     let connecting = async {
-        // The server refuses an empty acknowledgement, and keeps the connection.
+        // An empty acknowledgement only opens the connection: the server refuses the command, but stays connected.
         while subscriber
             .acknowledge(Vec::new())
             .await

@@ -176,7 +176,7 @@ async fn an_unresponsive_server_is_a_retryable_error() {
     });
     assert_failure(
         refusal(&publisher, &message).await,
-        (false, "has not confirmed a message within 200ms"),
+        (false, "publish to SQS timed out after 200ms"),
     );
 }
 

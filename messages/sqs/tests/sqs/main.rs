@@ -13,8 +13,7 @@ mod network;
 mod outcomes;
 #[path = "../../../tests/brokers/passwords.rs"]
 mod passwords;
-// Only some of these tests apply, because the others expect a single reading process, and the processes of a service share a queue of
-// SQS.
+// Only some of these tests apply, because the others expect a single reading process, and the processes of a service share an SQS queue.
 #[allow(dead_code)]
 #[path = "../../../tests/brokers/guarantees.rs"]
 mod guarantees;

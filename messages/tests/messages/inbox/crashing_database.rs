@@ -45,7 +45,6 @@ impl CrashingDatabase {
         }
     }
 
-    /// The number of calls.
     pub(crate) fn calls(&self) -> u32 {
         self.limit.calls.load(Ordering::Relaxed)
     }

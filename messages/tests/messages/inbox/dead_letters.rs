@@ -390,7 +390,7 @@ async fn a_handler_keeps_running_while_the_renewal_of_its_claim_is_blocked() {
     tokio::time::pause();
     for _ in 0..2 {
         let step = timeout(Duration::from_secs(1), barrier.wait()).await;
-        step.expect("the handler waits for the renewal");
+        step.expect("a blocked renewal must not stall the handler");
     }
     tokio::time::resume();
     blocker.run("rollback").await.unwrap();

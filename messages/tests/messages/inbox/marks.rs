@@ -153,7 +153,7 @@ async fn statements_after_a_rollback_by_the_server_are_not_committed() {
 async fn a_commit_directly_after_the_preparation_of_a_statement_succeeds() {
     let world = World::new(Dialect::MariaDb, "prepared_last").await;
     let Session::MariaDb(mut connection) = world.connect().await else {
-        panic!("the world has a MariaDB server");
+        panic!("expected a MariaDB session");
     };
     connection.begin().await.unwrap();
     mysql_async::Conn::prep(&mut connection, "select ?")

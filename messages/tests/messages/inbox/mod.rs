@@ -16,6 +16,7 @@ mod saga_faults;
 mod sagas;
 mod secrets;
 mod session;
+mod stalls;
 mod standbys;
 mod tables;
 mod traces;

@@ -28,7 +28,7 @@ async fn a_pool_of_sqlx_is_the_database_of_a_consumer() {
     consume(&world, pool).await;
 }
 
-/// sqlx gives the reply to the `COPY` to the next statement.
+/// sqlx mistakes the reply to a cancelled `COPY` for the reply to the next statement.
 #[tokio::test]
 async fn no_transaction_ends_successfully_after_a_cancelled_copy() {
     macro_rules! check {

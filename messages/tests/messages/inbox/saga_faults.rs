@@ -550,7 +550,7 @@ async fn sagas_are_listed_while_a_serializable_branch_is_in_doubt() {
         .unwrap();
 
     let in_own_session = shop.sagas("orders").list(Status::Running, "", 10).await;
-    // A connection of sqlx does not claim to own its session.
+    // For a sqlx connection, `owns_session` is false, as behind a pooler.
     let pool = sqlx::PgPool::connect(&world.url).await.unwrap();
     let in_shared_session = Sagas::new(pool, "orders").list(Status::Running, "", 10).await;
     world.run("rollback prepared 'saga_serializable'").await;
@@ -633,7 +633,7 @@ async fn the_result_of_a_call_does_not_finish_another_step_with_the_same_revisio
     let process = shop.run(&saga, "shipments", shop.database(), quick());
     assert!(shop.begin(&saga, "42").await);
     started.notified().await;
-    // Stands for a promoted standby on which the saga has taken another path.
+    // Simulates a promoted standby on which the saga has taken another path.
     shop.world.run("update unanimo_sagas set step = 'ship'").await;
     released.notify_one();
     assert_eq!(
@@ -656,4 +656,14 @@ async fn an_open_duplicate_begin_blocks_neither_steps_nor_deadlines_on_postgres(
     assert_eq!(log, ["pay", "reserve"]);
     duplicate.commit().await.unwrap();
     process.abort();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_saga_without_steps_is_refused() {
+    let shop = Shop::start(World::new(Dialect::Postgres, "saga_empty").await).await;
+    let saga: Checkout = Saga::new("orders");
+    let mut session = shop.world.connect().await;
+    let begun = saga.begin(&mut session, "42", &Order::default()).await;
+    let error = begun.unwrap_err().to_string();
+    assert!(error.contains("has no steps"), "{error}");
 }

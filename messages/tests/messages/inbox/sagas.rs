@@ -80,7 +80,7 @@ impl Shop {
         }
     }
 
-    /// Spawns a task that stands for a process and runs the saga.
+    /// Spawns a task that simulates a process and runs the saga.
     pub(crate) fn run(
         &self,
         saga: &Arc<Checkout>,

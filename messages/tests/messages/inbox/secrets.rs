@@ -1,4 +1,4 @@
-//! A database that demands TLS, and whose password changes.
+//! A database that requires TLS, and whose password changes.
 
 use std::fs;
 use std::future::pending;
@@ -67,7 +67,7 @@ impl Access {
     }
 }
 
-/// Makes the server demand TLS and a password from a user, who may use all tables.
+/// Creates a user who may use all tables, and must connect with TLS and a password.
 async fn require_tls_and_password(world: &World) {
     if world.dialect == Dialect::MariaDb {
         let create = "create user secure_user@'%' identified by 'first' require ssl; \

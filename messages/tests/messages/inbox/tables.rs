@@ -1,4 +1,4 @@
-//! Creation of the tables: concurrently, and without the right to create them.
+//! Creation of the tables: concurrently, and without the CREATE privilege.
 
 use unanimo_core::error_chain;
 use unanimo_messages::{Connection as _, Database as _, Dialect, Outbox, create_consumer_tables};

@@ -154,7 +154,7 @@ async fn a_trace_goes_through_all_nodes_participants_and_messages() {
             loop {
                 let provider = provider.clone();
                 let flushed = tokio::task::spawn_blocking(move || provider.force_flush());
-                // The exporter retries after a failure.
+                // Ignores a failed flush, because the exporter retries.
                 let _ = flushed.await.unwrap();
                 let paths = collector.span_paths(trace);
                 let is_by_follower = are_complete(&paths, by_follower);

@@ -211,7 +211,7 @@ async fn a_message_has_its_effects_in_all_services_once() {
     let before = shop.shipping.integers(deliveries).await[0];
     assert_eq!(submit(&messages[0], "sofa").await, Decision::Commit);
     assert_eq!(shop.shipping.integers(deliveries).await, [before + 1]);
-    // So does a call whose branch finds the mark of a local change.
+    // The count also rises if the branch finds a mark that a local transaction has stored.
     let (rejected, mut sql) = (message(32, 32), shop.shipping.connect().await);
     inbox.once(&mut sql, &rejected).await.unwrap();
     assert_eq!(submit(&rejected, "lamp").await, Decision::Commit);

@@ -107,12 +107,11 @@ pub(crate) async fn take_effect(session: &mut Session, message: &Message) -> Res
     session.run(&update).await
 }
 
-/// Waits until the condition holds.
 pub(crate) async fn wait_until(what: &str, holds: impl AsyncFn() -> bool) {
     let begun = tokio::time::Instant::now();
     while !holds().await {
         assert!(begun.elapsed() < TIMEOUT, "timed out: {what}");
-        // Backs off, because many conditions are queries.
+        // Backs off, because many conditions query the database at each poll.
         let pause = (begun.elapsed() / 10).clamp(Duration::from_millis(5), Duration::from_millis(100));
         tokio::time::sleep(pause).await;
     }

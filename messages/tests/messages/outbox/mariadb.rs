@@ -135,7 +135,7 @@ async fn a_relay_that_cannot_delete_sends_nothing() {
         (
             "set global read_only = 1",
             "root@",
-            "Name the primary",
+            "Connect to the primary",
             "set global read_only = 0",
         ),
         (
@@ -178,7 +178,7 @@ async fn a_stalled_probe_of_a_table_times_out_and_is_retried() {
         .await
         .number(&format!("select id {blocked}"))
         .await;
-    // The timeout of a statement is a minute.
+    // Advances the clock past the relay's statement timeout of one minute.
     tokio::time::pause();
     tokio::time::advance(Duration::from_secs(61)).await;
     tokio::time::resume();

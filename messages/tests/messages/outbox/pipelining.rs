@@ -108,7 +108,7 @@ async fn a_transaction_begins_and_commits_with_statements_without_values() {
     sql.commit_with("select 2", values).await.unwrap();
 }
 
-/// The commit would take the server's spare reply for its own.
+/// After a refused `COPY` the server sends an extra reply, which the commit must not mistake for its own.
 #[tokio::test]
 async fn a_commit_fails_after_a_refused_copy() {
     let world = TestOutbox::postgres("refused_copy").await;
@@ -122,7 +122,7 @@ async fn a_commit_fails_after_a_refused_copy() {
         commit(&mut sql).await.unwrap();
         sql.begin().await.unwrap();
         let client = sql.client().await.unwrap();
-        // Kept, because closing the statement would consume the spare reply.
+        // The statement stays open, because closing it would consume the extra reply.
         let copy = client.prepare("copy missing from stdin").await.unwrap();
         assert!(client.copy_in::<_, Bytes>(&copy).await.is_err());
         assert!(commit(&mut sql).await.is_err());

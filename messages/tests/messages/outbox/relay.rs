@@ -3,7 +3,7 @@
 use std::net::TcpListener;
 use std::time::{Duration, SystemTime};
 
-use unanimo_messages::{Message, Outbox, Relay, RelayOptions};
+use unanimo_messages::{Message, Outbox, Refusals, Relay, RelayOptions};
 
 use super::broker::{Answer, RefusingBroker};
 use super::support::{RELAY, TestOutbox, event, on_both_databases, wait_for_log};
@@ -268,7 +268,7 @@ async fn each_cause_of_an_outage_is_logged_once() {
     assert_eq!(causes.map(|cause| log::lines(&[cause])), [1, 1]);
 }
 
-// With a paused clock the timeout takes no time.
+// The clock is paused, so that the test need not wait for the timeout in real time.
 #[tokio::test(start_paused = true)]
 async fn a_relay_does_not_wait_forever_for_a_frozen_database() {
     // Like a frozen server: the kernel accepts connections, and nothing answers.
@@ -367,16 +367,9 @@ async fn a_cancelled_discard_ends_the_use_of_a_connection_to_mariadb() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_retry_takes_effect_after_a_cancelled_discard() {
-    let world = TestOutbox::postgres("cancelled_discard").await;
-    let broker = RefusingBroker::default();
-    broker.answer("a1", Answer::Refusal);
-    let _relay = world.relay(&broker).await;
-    world.commit("a1 a2").await;
-    world.wait_for(STOPPED, 1).await;
-    let (mut refusals, mut locking) = (world.refusals().await, world.connect().await);
-    let number = refusals.list(0, 1).await.unwrap()[0].number;
+/// Cancels a `discard` in the middle of its transaction on PostgreSQL.
+async fn cancel_discard(world: &TestOutbox, refusals: &mut Refusals, number: i64) {
+    let mut locking = world.connect().await;
     locking.run("begin; select from unanimo_outbox for update").await;
     let process = locking.number("select pg_backend_pid()::bigint").await;
     let blocked =
@@ -386,7 +379,36 @@ async fn a_retry_takes_effect_after_a_cancelled_discard() {
         () = world.wait_for(&blocked, 1) => {}
     }
     locking.run("rollback").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_retry_takes_effect_after_a_cancelled_discard() {
+    let world = TestOutbox::postgres("cancelled_discard").await;
+    let broker = RefusingBroker::default();
+    broker.answer("a1", Answer::Refusal);
+    let _relay = world.relay(&broker).await;
+    world.commit("a1 a2").await;
+    world.wait_for(STOPPED, 1).await;
+    let mut refusals = world.refusals().await;
+    let number = refusals.list(0, 1).await.unwrap()[0].number;
+    cancel_discard(&world, &mut refusals, number).await;
     broker.confirm("a1");
     assert_eq!(refusals.retry_all().await.unwrap(), 1);
     assert_eq!(broker.texts(2).await, ["a1", "a2"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn reads_do_not_see_a_cancelled_discard() {
+    let world = TestOutbox::postgres("read_after_discard").await;
+    let broker = RefusingBroker::default();
+    broker.answer("a1", Answer::Refusal);
+    let _relay = world.relay(&broker).await;
+    world.commit("a1 a2").await;
+    world.wait_for(STOPPED, 1).await;
+    let mut refusals = world.refusals().await;
+    let number = refusals.list(0, 1).await.unwrap()[0].number;
+    cancel_discard(&world, &mut refusals, number).await;
+    assert!(refusals.find(number).await.unwrap().is_some());
+    cancel_discard(&world, &mut refusals, number).await;
+    assert_eq!(refusals.count_behind_each().await.unwrap(), [(number, 1)].into());
 }
