@@ -14,7 +14,7 @@ const PERIOD: Duration = Duration::from_secs(1);
 
 /// No task runs the timer.
 const STOPPED: u8 = 0;
-/// There was no request since this period began.
+/// No request has arrived since this period began.
 const IDLE: u8 = 1;
 const USED: u8 = 2;
 

@@ -78,9 +78,9 @@ enum End {
 }
 
 impl End {
-    /// Chooses the end from the response. As in well-known APIs, a 4xx response is stored if the handler has used the transaction, unless
-    /// the response has a `Retry-After` header or one of the statuses below. If it is not stored, for example when malformed content is
-    /// refused before any SQL runs, the client can correct the request under the same key.
+    /// Chooses how the transaction ends. As in well-known APIs, a 4xx response is stored if the handler has used the transaction, unless
+    /// the response has a `Retry-After` header or one of the statuses below. If the response is not stored, for example when malformed
+    /// content is refused before any SQL runs, the client can correct the request under the same key.
     fn of(response: &response::Parts, has_used_transaction: bool) -> Self {
         let is_final = has_used_transaction && !response.headers.contains_key(RETRY_AFTER);
         match response.status {
@@ -182,11 +182,11 @@ impl<D: Database> RequestHandler<D> {
         loop {
             let claim = self.store.claim(identity, connection_deadline).await;
             let claim = claim.map_err(log_and_refuse)?;
-            let pause = backoff.next_delay();
-            if !matches!(claim, Claim::Held) || Instant::now() + pause > deadline {
+            let delay = backoff.next_delay();
+            if !matches!(claim, Claim::Held) || Instant::now() + delay > deadline {
                 return Ok(claim);
             }
-            sleep(pause).await;
+            sleep(delay).await;
         }
     }
 
@@ -227,7 +227,7 @@ impl<D: Database> RequestHandler<D> {
                 roll_back(loan.lease).await;
                 // The rollback has released the key, so another process may have claimed it. Then this request returns that process's
                 // response, so that all duplicate requests get the same one.
-                match self.claim_again(identity).await? {
+                match self.claim(identity, self.deadline()).await? {
                     Claim::Granted(lease) => lease,
                     Claim::Answered(other) => return Ok((other.replay(identity)?, Some(other))),
                     Claim::Held => return Err(Refusal::InProgress),
@@ -258,8 +258,9 @@ impl<D: Database> RequestHandler<D> {
         let Err(error) = self.store.commit(lease, identity, stored).await else {
             return Ok(None);
         };
-        // Another process may have stored a response, or the commit may have succeeded and its reply been lost.
-        match self.claim_again(identity).await {
+        // Another process may have stored a response, or the commit may have succeeded and its reply been lost. The claim may wait,
+        // because the transaction of the failed commit may still hold the key.
+        match self.claim(identity, self.deadline()).await {
             Ok(Claim::Answered(other)) => Ok(Some(other)),
             Ok(Claim::Granted(lease)) => {
                 roll_back(lease).await;
@@ -269,18 +270,12 @@ impl<D: Database> RequestHandler<D> {
         }
     }
 
-    /// Claims the key again after a rollback or a failed commit. This may wait, because the transaction of a failed commit may still hold
-    /// the key.
-    async fn claim_again(&self, identity: &Identity) -> Result<Claim<D::Connection>, Refusal> {
-        self.claim(identity, self.deadline()).await
-    }
-
     /// The deadline for waiting while another request holds the same key.
     fn deadline(&self) -> Instant {
         Instant::now() + self.options.wait.min(MAX_WAIT)
     }
 
-    /// Deletes old responses in the background, once a minute at most.
+    /// Deletes expired responses in the background, at most once a minute.
     fn clean_up_if_due(self: &Arc<Self>) {
         let mut last = self.last_clean_up.lock().unwrap_or_else(PoisonError::into_inner);
         if last.elapsed() < CLEAN_UP_INTERVAL {

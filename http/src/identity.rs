@@ -24,7 +24,7 @@ pub(crate) type Hash = [u8; 32];
 /// A fixed-size id for a caller and its key: the first half of their hash.
 pub(crate) type KeyId = [u8; 16];
 
-/// A caller's key, from the request's header, or generated.
+/// A caller's idempotency key: read from the request's header, or generated if the header is optional and absent.
 pub(crate) struct CallerKey {
     id: KeyId,
     cipher: Cipher,

@@ -2,7 +2,7 @@
 //!
 //! The readme is the manual.
 
-/// The readme's examples compile.
+/// Compiles the readme's examples as doctests.
 #[cfg(doctest)]
 #[doc = include_str!("../README.md")]
 struct Page;

@@ -14,9 +14,10 @@ pub struct IdempotencyOptions {
     /// Default 10 s; with zero it replies immediately. The same timeout, clamped to between 1 s and 30 s, limits the wait for a database
     /// connection; when that wait times out, the layer replies with 503.
     pub wait: Duration,
-    /// Timeout for receiving a request's content, and separately for running the handler and reading its response. After it the layer
-    /// drops the request and rolls back. The database's statement and idle transaction timeouts are a second longer, so that a
-    /// crashed process does not keep its keys locked. If the session already has a statement timeout, the layer keeps it. Default 30 s.
+    /// Timeout for receiving a request's content, and separately for running the handler and reading its response. When it expires, the
+    /// layer drops the request and rolls back. The database's statement and idle transaction timeouts are a second longer, so that a
+    /// crashed process does not keep its keys locked. If the session already has a statement timeout, the layer leaves that timeout
+    /// unchanged. Default 30 s.
     pub time_limit: Duration,
     /// Maximum bytes of a request's content, which the layer reads before it calls the handler. Default 1 MiB.
     pub max_request: usize,

@@ -7,7 +7,7 @@ use serde::Serialize;
 use thiserror::Error;
 use unanimo_core::KeyError;
 
-/// The errors. Their texts contain the remedy for the client.
+/// An error of the layer. Its text goes to the client, and includes the remedy.
 #[derive(Debug, Error)]
 pub(crate) enum Refusal {
     #[error(

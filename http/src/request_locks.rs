@@ -18,7 +18,7 @@ type OutcomeSlot = AsyncMutex<Option<Arc<StoredResponse>>>;
 
 #[derive(Default)]
 struct LockEntry {
-    /// The number of requests that use the outcome.
+    /// Reference count: the entry is removed when its last request ends.
     requests: usize,
     outcome: Arc<OutcomeSlot>,
 }

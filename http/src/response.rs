@@ -33,7 +33,7 @@ static NOT_STORED: [HeaderName; 11] = [
 pub(crate) struct StoredResponse {
     fingerprint: Hash,
     status: StatusCode,
-    /// One header in each line. Their values cannot contain line breaks.
+    /// One header per line. Header values cannot contain line breaks.
     headers: Bytes,
     content: Bytes,
 }

@@ -47,7 +47,7 @@ pub fn tables(dialect: Dialect) -> String {
 ///
 /// # Errors
 ///
-/// The role may not create tables: run [`tables`] as another role.
+/// The role lacks the privilege to create tables: run [`tables`] as another role.
 pub async fn create_tables(sql: &mut impl Sql) -> Result<(), BoxError> {
     TABLES.create(sql).await
 }

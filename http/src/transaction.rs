@@ -19,7 +19,7 @@ use unanimo_messages::border::Lease;
 /// It is an extractor for axum, and gives access to the connection. The handler must not end the transaction: neither with `COMMIT` or
 /// `ROLLBACK` nor, on MariaDB, with `start_transaction` or DDL, which commit implicitly. After a failed statement the handler should
 /// return, because the server may have rolled back and released the request's key. Then another process can run the handler for a duplicate
-/// request. With sqlx it must return after a failed or cancelled `begin`, because later statements may commit individually.
+/// request. With sqlx the handler must return after a failed or cancelled `begin`, because later statements may commit individually.
 pub struct Transaction<C: Connection>(OwnedMutexGuard<Loan<C>>);
 
 /// A connection that is lent to the handler.
@@ -33,7 +33,7 @@ pub(crate) struct Loan<C> {
 pub enum NoTransaction {
     /// The layer has lent no connection of this type.
     #[error(
-        "the request has no transaction of {connection}: wrap this route in an Idempotency layer for that database; GET and \
+        "the request has no transaction of type {connection}: wrap this route in an Idempotency layer for that database; GET and \
          HEAD requests have no transaction"
     )]
     Missing {

@@ -24,10 +24,10 @@ mod rates;
 mod servers;
 #[path = "../../../messages/tests/messages/inbox/session.rs"]
 mod session;
-#[allow(dead_code, reason = "its handlers can fail, for the tests")]
+#[allow(dead_code, reason = "only the tests make the shop's handlers fail")]
 #[path = "../../tests/idempotency/shop.rs"]
 mod shop;
-#[allow(dead_code, reason = "it has the messages of other tests, too")]
+#[allow(dead_code, reason = "the inbox tests share this module")]
 #[path = "../../../messages/tests/messages/inbox/world.rs"]
 mod world;
 
@@ -39,8 +39,8 @@ use world::World;
 /// Orders per wave, whose requests are sent concurrently. With 128 requests per order, both processes reach the default `in_flight`.
 const WAVE: usize = 16;
 
-/// Tests the guarantees of the idempotency layer on private servers with durable commits. Their data is in the folder for temporary files,
-/// which has to be on a disk for `rates`.
+/// Tests the guarantees of the idempotency layer on private servers with durable commits. The servers store their data in the temporary
+/// folder, which has to be on a disk for `rates`.
 ///
 /// Exits with code 0 only if the guarantee holds.
 #[derive(Debug, Parser)]
@@ -92,7 +92,6 @@ enum Guarantee {
     },
 }
 
-/// The measurements of a trial.
 struct TrialResult {
     holds: bool,
     text: String,
@@ -115,14 +114,13 @@ impl Guarantee {
                     assert!(answers.iter().all(|answer| answer.status == 201), "{answers:?}");
                 }
                 assert_eq!(shop.orders().await, [keys, keys]);
-                let text =
-                    format!("{keys} keys with {requests} concurrent equal requests had {keys} effects");
+                let text = format!("{keys} keys with {requests} concurrent requests had {keys} effects");
                 (text, json!({ "keys": keys, "requests": requests }))
             }
             Self::Dropped { times } => {
                 let longest = drop_at_each_await(shop, times).await.as_secs_f64();
                 let text =
-                    format!("{times} dropped requests had {times} effects, after {longest:.3} s at most");
+                    format!("{times} dropped requests had {times} effects; slowest retry: {longest:.3} s");
                 (text, json!({ "times": times, "longest_seconds": longest }))
             }
             Self::Killed { times } => {

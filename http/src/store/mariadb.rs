@@ -8,12 +8,14 @@
 //! with a savepoint, which vanishes when its transaction ends. The statement that ends a transaction also sets the next savepoint, to save
 //! a round trip.
 
+use std::sync::LazyLock;
 use std::time::{Duration, SystemTime};
 
+use unanimo_core::error_chain;
 use unanimo_messages::border::to_micros;
-use unanimo_messages::{BoxError, Connection, Value};
+use unanimo_messages::{BoxError, Connection, Sql, Value};
 
-use super::{KeyState, halves};
+use super::{DELETE_BATCH, KeyState, halves};
 use crate::identity::{Identity, KeyId};
 
 /// Disables autocommit, which would commit the statements that a handler runs after the server has rolled back.
@@ -42,7 +44,7 @@ const TRY_CLAIM: &str = "begin not atomic \
 const READ: &str = "select response, received from unanimo_http_keys \
      left join unanimo_http_responses using (received, id_high, id_low) where id_high = ? and id_low = ?";
 
-/// Ends the transaction of a duplicate request, and waits until the response that it has found is durable. The update and its commit are a
+/// Ends the transaction of a duplicate request, and waits until the stored response is durable. The update and its commit are a
 /// durability barrier, because a commit returns only when all earlier commits are durable. The rollback before them releases the shared
 /// lock on the key's row; without it, concurrent retries would deadlock when they upgrade their locks.
 const CONFIRM: &str = "begin not atomic \
@@ -62,7 +64,7 @@ const STORE: &str = "begin not atomic \
 const STORE_IF_CLAIMED: &str = "begin not atomic \
      insert into unanimo_http_responses (response, id_high, id_low, received) \
      select ?, id_high, id_low, received from unanimo_http_keys where id_high = ? and id_low = ? and received = ?; \
-     if row_count() <> 1 then signal sqlstate '45000'; end if; \
+     if row_count() <> 1 then signal sqlstate '45000' set message_text = 'the transaction of the request was rolled back'; end if; \
      commit; set autocommit = 0; savepoint unanimo_http_transaction_of_request; \
      end";
 
@@ -74,21 +76,25 @@ const REMOVE_UNANSWERED: &str = "begin not atomic \
      commit; savepoint unanimo_http_transaction_of_request; \
      end";
 
-/// Deletes responses that are old by the clocks of both service and server, and their keys. Runs in UTC, because MariaDB subtracts
-/// intervals in local time, which is wrong by an hour across a change to or from daylight saving time.
-const REMOVE: &str = "set statement time_zone = '+00:00', sql_safe_updates = 0 for \
-     delete response, claim from (\
-         select received, id_high, id_low from unanimo_http_responses \
-         where received <= ? and created < current_timestamp(6) - interval ? second order by received limit 1000 \
-         for update skip locked) old \
-     straight_join unanimo_http_responses response \
-         on (response.received, response.id_high, response.id_low) = (old.received, old.id_high, old.id_low) \
-     left join unanimo_http_keys claim on (claim.id_high, claim.id_low, claim.received) = (old.id_high, old.id_low, old.received)";
+/// Deletes responses, with their keys, that have expired by both the service's and the server's clock. Runs in UTC, because MariaDB
+/// subtracts intervals in local time, which is wrong by an hour across a change to or from daylight saving time.
+static REMOVE: LazyLock<String> = LazyLock::new(|| {
+    format!(
+        "set statement time_zone = '+00:00', sql_safe_updates = 0 for \
+         delete response, claim from (\
+             select received, id_high, id_low from unanimo_http_responses \
+             where received <= ? and created < current_timestamp(6) - interval ? second order by received limit {DELETE_BATCH} \
+             for update skip locked) old \
+         straight_join unanimo_http_responses response \
+             on (response.received, response.id_high, response.id_low) = (old.received, old.id_high, old.id_low) \
+         left join unanimo_http_keys claim on (claim.id_high, claim.id_low, claim.received) = (old.id_high, old.id_low, old.received)"
+    )
+});
 
 /// With the default isolation level the clean-up would lock the gaps between rows, and block new keys.
 const READ_COMMITTED: &str = "set transaction isolation level read committed";
 
-/// Sets the statement and idle timeouts of a new session, and its first savepoint.
+/// Sets the statement and idle timeouts of a new session, and creates its first savepoint.
 pub(super) async fn set_timeouts(sql: &mut impl Connection, limit: Duration) -> Result<(), BoxError> {
     let seconds = Value::Integer(limit.as_secs_f64().ceil() as i64);
     sql.execute(SET_TIMEOUTS, &[seconds, seconds]).await?;
@@ -104,12 +110,8 @@ pub(super) async fn claim(
     let [high, low] = halves(&request.id);
     let claim = [high, low, Value::Integer(request.received)];
     loop {
-        let claimed = match sql.execute(CLAIM, &claim).await {
-            Ok(claimed) => claimed,
-            // Uses a second statement to learn whether another transaction holds the key, because the error's type depends on the driver.
-            Err(error) => sql.execute(TRY_CLAIM, &claim).await.map_err(|_| error)?,
-        };
-        if claimed == 1 {
+        // Uses a second statement to learn whether another transaction holds the key, because the error's type depends on the driver.
+        if execute_with_fallback(sql, CLAIM, TRY_CLAIM, &claim).await? == 1 {
             return Ok(KeyState::Acquired);
         }
         let Some(row) = sql.query(READ, &[high, low]).await?.pop() else {
@@ -141,24 +143,40 @@ pub(super) async fn commit(
 ) -> Result<(), BoxError> {
     let [high, low] = halves(&request.id);
     let values = [Value::Bytes(record), high, low, Value::Integer(request.received)];
-    if let Err(error) = sql.execute(STORE, &values).await {
-        sql.execute(STORE_IF_CLAIMED, &values).await.map_err(|_| error)?;
-    }
+    execute_with_fallback(sql, STORE, STORE_IF_CLAIMED, &values).await?;
     Ok(())
+}
+
+/// Runs `fallback` if `statement` fails. Reports both errors, because either may be the cause: the first may be an expected one, and the
+/// second may only say that the connection is closed.
+async fn execute_with_fallback(
+    sql: &mut impl Sql,
+    statement: &'static str,
+    fallback: &'static str,
+    values: &[Value<'_>],
+) -> Result<u64, BoxError> {
+    let first = match sql.execute(statement, values).await {
+        Ok(rows) => return Ok(rows),
+        Err(error) => error,
+    };
+    sql.execute(fallback, values).await.map_err(|second| {
+        let (first, second) = (error_chain(&*first), error_chain(&*second));
+        format!("{first}; the fallback statement also failed: {second}").into()
+    })
 }
 
 pub(super) async fn roll_back(sql: &mut impl Connection) -> Result<(), BoxError> {
     sql.execute(ROLL_BACK, &[]).await.map(drop)
 }
 
-/// Deletes up to [`DELETE_BATCH`](super::DELETE_BATCH) responses that are older than this many seconds, and returns their number.
+/// Deletes up to [`DELETE_BATCH`] responses that are older than this many seconds, and returns their number.
 pub(super) async fn remove_old(sql: &mut impl Connection, seconds: i64) -> Result<u64, BoxError> {
     // The isolation level cannot be set within a transaction.
     sql.execute("rollback", &[]).await?;
     sql.execute(READ_COMMITTED, &[]).await?;
     sql.begin().await?;
     let values = [expiry_cutoff(seconds), seconds].map(Value::Integer);
-    let rows = sql.execute(REMOVE, &values).await?;
+    let rows = sql.execute(&REMOVE, &values).await?;
     sql.commit().await?;
     roll_back(sql).await?;
     // Each response has a row in both tables.
@@ -168,4 +186,30 @@ pub(super) async fn remove_old(sql: &mut impl Connection, seconds: i64) -> Resul
 /// The cutoff for request times: now minus this many seconds.
 fn expiry_cutoff(seconds: i64) -> i64 {
     to_micros(SystemTime::now()).saturating_sub(seconds.saturating_mul(1_000_000))
+}
+
+#[cfg(test)]
+mod tests {
+    use unanimo_messages::Dialect;
+
+    use super::*;
+
+    struct FailingSql;
+
+    impl Sql for FailingSql {
+        fn dialect(&self) -> Dialect {
+            Dialect::MariaDb
+        }
+
+        async fn execute(&mut self, statement: &'static str, _: &[Value<'_>]) -> Result<u64, BoxError> {
+            Err(format!("cannot {statement}").into())
+        }
+    }
+
+    #[tokio::test]
+    async fn a_failed_fallback_reports_both_errors() {
+        let failed = execute_with_fallback(&mut FailingSql, "lock", "insert", &[]).await;
+        let expected = "cannot lock; the fallback statement also failed: cannot insert";
+        assert_eq!(failed.unwrap_err().to_string(), expected);
+    }
 }

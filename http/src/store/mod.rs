@@ -34,7 +34,7 @@ const DELETE_BATCH: u64 = 1000;
 
 pub(crate) struct Store<D: Database> {
     pool: Pool<D>,
-    /// Statement and idle transaction timeout. After it the server releases the keys of a crashed process.
+    /// Statement and idle transaction timeout. When it expires, the server releases the keys of a crashed process.
     server_timeout: Duration,
     /// How long responses are kept, in seconds.
     retention: i64,
@@ -53,7 +53,6 @@ pub(crate) enum ClaimError {
     NoConnection,
 }
 
-/// The result of a claim.
 pub(crate) enum Claim<C> {
     /// This connection's transaction has claimed the key.
     Granted(Lease<C>),
@@ -112,8 +111,8 @@ impl<D: Database> Store<D> {
         with_default_timeout(claimed).await
     }
 
-    /// Seconds after which a committed key without a response is free again. At least the timeout, because the key's handler may run until
-    /// then.
+    /// Seconds after which a committed key without a response is free again. Never less than the server's timeout, because the key's
+    /// handler may run until then.
     fn expiry(&self) -> i64 {
         self.retention
             .max(self.server_timeout.as_secs_f64().ceil() as i64)

@@ -1,15 +1,16 @@
 //! Keys and responses in PostgreSQL. A request claims its idempotency key with an advisory lock. Even if the lock is lost, the table's
 //! primary key refuses a second response.
 
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use unanimo_messages::{BoxError, Connection, Value};
 
-use super::{KeyState, halves};
+use super::{DELETE_BATCH, KeyState, halves};
 use crate::identity::KeyId;
 
-/// Selects the settings of the layer. `$limit` is the parameter with the timeout, and `$is_local` restricts them to the transaction. Also
-/// replaces `synchronous_commit = off`, because a crash must not undo a response that the client has received.
+/// A `select` that applies the layer's settings. `$limit` is the parameter with the timeout, and `$is_local` restricts the settings to the
+/// transaction. Also replaces `synchronous_commit = off`, because a crash must not undo a response that the client has received.
 macro_rules! select_limits {
     ($limit:literal, $is_local:literal) => {
         concat!(
@@ -45,8 +46,8 @@ const FIND: &str = "select from unanimo_http_responses where id_high = $1 and id
 
 const READ: &str = "select response from unanimo_http_responses where id_high = $1 and id_low = $2";
 
-/// A durability barrier: the row lock is written to the WAL, so its commit waits for all earlier ones. The lock is shared, so duplicate
-/// requests do not wait for each other.
+/// A durability barrier: the row lock is written to the WAL, so this transaction's commit waits for all earlier commits. The lock is
+/// shared, so duplicate requests do not wait for each other.
 const CONFIRM: &str = "select from unanimo_http_responses where id_high = $1 and id_low = $2 for key share";
 
 /// Stores a response. Fails if the key has one.
@@ -54,9 +55,13 @@ const STORE: &str = "insert into unanimo_http_responses (id_high, id_low, respon
 
 /// Deletes by the primary key. In a partitioned table several rows have the same `ctid`, so a deletion by `ctid` would wait for rows that
 /// another process has locked.
-const REMOVE: &str = "with expired as materialized (select id_high, id_low from unanimo_http_responses \
-     where created < now() - $1 * interval '1 second' order by created limit 1000 for update skip locked) \
-     delete from unanimo_http_responses where (id_high, id_low) in (table expired)";
+static REMOVE: LazyLock<String> = LazyLock::new(|| {
+    format!(
+        "with expired as materialized (select id_high, id_low from unanimo_http_responses \
+         where created < now() - $1 * interval '1 second' order by created limit {DELETE_BATCH} for update skip locked) \
+         delete from unanimo_http_responses where (id_high, id_low) in (table expired)"
+    )
+});
 
 /// Sets the timeouts of a new session. Behind a pooler, where clients share sessions, each claim sets them for its transaction.
 pub(super) async fn set_timeouts(sql: &mut impl Connection, limit: Duration) -> Result<(), BoxError> {
@@ -79,13 +84,13 @@ pub(super) async fn claim(
         None => (LOCK, &[lock][..]),
         Some(limit) => (LIMITED_LOCK, &[lock, Value::Text(limit)][..]),
     };
-    // Makes a handler's `begin` open a savepoint. Repeated for each request, because a failed `begin` in an earlier handler may have undone
-    // this.
+    // Makes a handler's `begin` open a savepoint. Repeated for each request, because a failed `begin` in an earlier handler may have
+    // disabled the nesting.
     sql.nest_transactions().await?;
     let [locked, found] = sql.begin_with(&[lock, (FIND, &key[..])]).await?[..] else {
         return Err("`begin_with` did not return one row count per statement".into());
     };
-    // The clean-up may delete the response between both statements.
+    // The clean-up may delete the response between `FIND` and `READ`.
     if found > 0
         && let Some(record) = sql.query(READ, &key).await?.first().and_then(|row| row.bytes(0))
     {
@@ -115,10 +120,10 @@ pub(super) async fn roll_back(sql: &mut impl Connection) -> Result<(), BoxError>
     sql.rollback().await
 }
 
-/// Deletes up to [`DELETE_BATCH`](super::DELETE_BATCH) responses that are older than this many seconds, and returns their number.
+/// Deletes up to [`DELETE_BATCH`] responses that are older than this many seconds, and returns their number.
 pub(super) async fn remove_old(sql: &mut impl Connection, seconds: i64) -> Result<u64, BoxError> {
     sql.begin().await?;
-    let removed = sql.execute(REMOVE, &[Value::Integer(seconds)]).await?;
+    let removed = sql.execute(&REMOVE, &[Value::Integer(seconds)]).await?;
     sql.commit().await?;
     Ok(removed)
 }

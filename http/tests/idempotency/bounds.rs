@@ -1,4 +1,4 @@
-//! Limits for the time and the number of waiting requests.
+//! Request timeouts, and limits on the number of concurrent requests.
 
 use std::io;
 use std::time::Duration;

@@ -12,7 +12,7 @@ use crate::servers::TIMEOUT;
 pub(crate) struct Client(BufReader<TcpStream>);
 
 impl Client {
-    /// Connects to a process, and retries until it has started.
+    /// Connects to a process, and retries until the process listens.
     pub(crate) async fn connect(address: &str) -> Self {
         let deadline = Instant::now() + TIMEOUT;
         loop {
@@ -24,7 +24,7 @@ impl Client {
         }
     }
 
-    /// Posts an order with its number as the key. Returns the response's content; its status has to be 201.
+    /// Posts an order with its number as the key. Asserts that the response has status 201, and returns its content.
     pub(crate) async fn post(&mut self, path: &str, number: i64) -> io::Result<Vec<u8>> {
         let request = format!(
             "POST {path} HTTP/1.1\r\nhost: shop\r\nx-user: ann\r\nidempotency-key: \"{number}\"\r\ncontent-length: 0\r\n\r\n"

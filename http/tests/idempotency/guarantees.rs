@@ -43,7 +43,7 @@ pub(crate) async fn drop_at_each_await(shop: &Arc<Shop>, times: i64) -> Duration
     let (mut waits, mut most, mut longest) = (0, 0, Duration::ZERO);
     let mut is_new = true;
     for number in 1..=times {
-        // A new process has more awaits, because it opens connections.
+        // A request to a new process has more await points, because the process has to open connections.
         let first_process = if is_new {
             shop.start(long_timeouts())
         } else {

@@ -72,7 +72,7 @@ async fn a_response_survives_a_crash_despite_asynchronous_commits() {
     shop.world.run("checkpoint").await;
     let process = shop.start(long_timeouts());
     let mut answers = Vec::new();
-    // Several, because the first commit wakes the server's WAL writer.
+    // Sends several orders, because the first commit wakes the server's WAL writer, which may flush even an asynchronous commit.
     for number in 0..5 {
         answers.push(send(&process, order(number, "succeed")).await);
     }

@@ -1,4 +1,4 @@
-//! The layer with a service's own driver: the layer cannot classify its errors, and does not learn whether a pooler is in use.
+//! The layer with a service's own driver: the layer cannot classify the driver's errors, or detect whether a pooler is in use.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The layer on a pool of sqlx.
+//! The layer on an sqlx pool.
 
 use axum::Router;
 use axum::extract::Path;

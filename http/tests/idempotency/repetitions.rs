@@ -164,7 +164,7 @@ async fn the_clean_up_deletes_old_keys_and_responses_despite_clock_skew() {
     assert_eq!(one.unwrap() + other.unwrap(), 2500);
     let left = "select (select max(received) from unanimo_http_keys), (select max(received) from unanimo_http_responses)";
     assert_eq!(shop.world.integers(left).await, [1500, 1500]);
-    // The next request gets the connection of the clean-up.
+    // The next request reuses the clean-up's connection.
     let answer = send(&shop.start_with(layer), order(1, "succeed")).await;
     assert_eq!(answer.status, 201, "{answer:?}");
 }

@@ -142,7 +142,7 @@ async fn place(
             return StatusCode::INTERNAL_SERVER_ERROR.into_response();
         }
         "autocommit" => sql.run("set autocommit = 1").await.unwrap(),
-        // Leaves a session like that of a primary after a switchover.
+        // Makes the session read-only, as on a demoted primary after a switchover.
         "demote" => sql.run("set default_transaction_read_only = on").await.unwrap(),
         "commit" => sql.run("commit").await.unwrap(),
         "refuse" => return (StatusCode::CONFLICT, "sold out").into_response(),
@@ -169,7 +169,7 @@ async fn place(
             sql.run(update).await.unwrap();
         }
         "cut" | "cut-and-continue" => {
-            // Drops a statement before its reply. On a busy machine the reply may arrive before the timeout is checked; then the
+            // Cancels a statement before its reply arrives. On a busy machine the reply may arrive before the timeout is checked; then the
             // statement is retried.
             let insert = "insert into orders values (1000 + sleep(1))";
             while let Ok(inserted) = timeout(Duration::from_millis(50), sql.run(insert)).await {
