@@ -45,7 +45,7 @@ impl Certificates {
         Self { folder }
     }
 
-    /// Makes the certificate of a further node.
+    /// Makes the certificate of an additional node.
     pub fn add_node(&self, node: u64) -> Result<(), CertificatesError> {
         cert(&["node", &node.to_string()], &self.folder)
     }

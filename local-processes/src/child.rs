@@ -138,7 +138,6 @@ impl ChildProcess {
         &self.log
     }
 
-    /// The last lines of its log.
     pub(crate) fn log_tail(&self) -> String {
         let tail = read_tail(&self.log).unwrap_or_else(|error| format!("(unreadable: {error})"));
         let lines: Vec<&str> = tail.lines().collect();

@@ -19,7 +19,7 @@ pub struct NodeConfig<'a> {
     pub data: &'a Path,
     /// The ids and addresses of all nodes.
     pub peers: Vec<(u64, String)>,
-    /// Further keys and sections.
+    /// Additional TOML keys and sections.
     pub settings: Table,
 }
 

@@ -16,8 +16,9 @@ type BoxError = Box<dyn Error + Send + Sync>;
 
 /// The `main` of an example: runs as one of its child processes, or runs the whole demonstration in a new folder.
 ///
-/// `demonstrate` starts the processes with their data in that folder, and returns whether the example's final audit passes. If it fails,
-/// the exit code is 1, and the folder is kept. A signal drops the future of `demonstrate`, and that drop must end the processes.
+/// `demonstrate` starts the processes with their data in that folder, and returns whether the example's final audit passes. After an error
+/// or a failed audit the exit code is 1, and the folder is kept. A signal drops the future of `demonstrate`, and that drop must end the
+/// processes.
 pub async fn run_example<Role>(
     name: &str,
     role: Option<Role>,

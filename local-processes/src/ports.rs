@@ -13,7 +13,7 @@ const RANGE_END: u16 = 30_000;
 const BLOCK: u16 = 25;
 const BLOCKS: u16 = (RANGE_END - RANGE_START) / BLOCK;
 
-/// A block of ports. It is reserved as long as this value exists, because it listens on the block's first port.
+/// A block of ports. This value reserves the block until it is dropped, by listening on the first port.
 #[derive(Debug)]
 pub struct PortBlock {
     claim: TcpListener,

@@ -9,7 +9,7 @@ use nix::unistd::Pid;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// Kills a process and its children, and waits for their end. Does nothing if the process has ended.
+/// Kills a process and its children, and waits for them to exit. Does nothing if the process has already exited.
 pub(crate) fn kill_tree(process: &mut Child, timeout: Duration) -> io::Result<()> {
     if let Ok(Some(_)) = process.try_wait() {
         return Ok(());

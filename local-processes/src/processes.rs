@@ -15,7 +15,7 @@ use crate::{NodeConfig, ProcessError, Program, StartOptions, coordinator_argumen
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Processes with their logs and data in one folder, each named after its role. Dropping it kills them and waits for their
+/// Processes with their logs and data in one folder, each named after its role. Dropping the set kills the processes and waits for them to
 /// exit.
 #[derive(Debug)]
 pub struct Processes<R> {
@@ -330,6 +330,10 @@ mod tests {
         assert!(processes.id("a").is_some(), "nothing was killed");
         processes.kill_together(&["a", "b"]).unwrap();
         assert_eq!((processes.id("a"), processes.id("b")), (None, None));
-        assert_eq!(processes.exited().len(), 1, "only the unexpected exit");
+        assert_eq!(
+            processes.exited().len(),
+            1,
+            "killed processes must not count as exited"
+        );
     }
 }

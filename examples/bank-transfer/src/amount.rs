@@ -74,7 +74,7 @@ pub enum AmountError {
     NotAnAmount,
 }
 
-/// Parses a positive amount in common notations of people and spreadsheets: `1234.5`, `1,234.50`, `1.234,50`, `1 234,50`.
+/// Parses a positive amount in the notations that people and spreadsheets commonly use: `1234.5`, `1,234.50`, `1.234,50`, `1 234,50`.
 impl FromStr for Cents {
     type Err = AmountError;
 

@@ -1,14 +1,14 @@
 //! The `bank-transfer` command: parses its arguments and runs the subcommand.
 
 use std::fs;
-use std::io::{self, Write as _};
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
 use local_processes::{exit_with_parent, open_log};
 use tempfile::TempDir;
-use unanimo_coordinator::{export_metrics, until_terminated};
+use unanimo_coordinator::{export_metrics, until_terminated, watch_exporter};
 
 use crate::arguments::{Arguments, Command, RunArguments};
 use crate::banks::bank_process;
@@ -23,7 +23,8 @@ use crate::{Options, RunError, RunbookOptions, follow_runbook};
 
 /// Timeout of one transfer, long enough for many elections.
 const TIMEOUT: Duration = Duration::from_secs(60);
-/// Maximum duration of the load during a TLS change. The load normally ends earlier, with the change, whose steps each have a timeout.
+/// Maximum duration of the load during a TLS change. The load normally ends earlier, when the change is complete; each step of the change
+/// has its own timeout.
 const MAX_TLS_CHANGE_LOAD: Duration = Duration::from_secs(3600);
 /// The exit code on bad input, the same as clap's for bad arguments.
 const BAD_INPUT: u8 = 2;
@@ -73,7 +74,7 @@ async fn run_subcommand(command: Command) -> Result<ExitCode, AnyError> {
                 folder: folder.path().to_owned(),
             };
             let run = follow_runbook(options, &progress);
-            return conclude(run, interrupted, &progress, folder, false).await;
+            return conclude(run, interrupted, &progress, folder, false, io::stdout()).await;
         }
         Command::Coordinator { config } => {
             exit_with_parent()?;
@@ -83,11 +84,17 @@ async fn run_subcommand(command: Command) -> Result<ExitCode, AnyError> {
         Command::Bank(bank) => {
             exit_with_parent()?;
             // The exporter starts first, because the participant registers its metrics with the recorder that is installed when it starts.
-            let _exporter = match bank.metrics {
-                Some(address) => Some(export_metrics(address).await?),
+            let mut exporter = match bank.metrics {
+                Some(address) => Some(export_metrics(address).await.map_err(|error| {
+                    format!("cannot serve metrics on {address} (--metrics): {}", error.source)
+                })?),
                 None => None,
             };
-            bank_process::run(bank.into(), until_terminated()?).await?;
+            let terminated = until_terminated()?;
+            tokio::select! {
+                ended = bank_process::run(bank.into(), terminated) => ended?,
+                reason = watch_exporter(exporter.as_mut()) => return Err(reason.into()),
+            }
         }
     }
     Ok(ExitCode::SUCCESS)
@@ -127,7 +134,7 @@ async fn transfer(arguments: RunArguments) -> Result<ExitCode, AnyError> {
     };
     let progress = Progress::new(transfers);
     let run = crate::run(options, &progress);
-    conclude(run, interrupted, &progress, folder, arguments.json).await
+    conclude(run, interrupted, &progress, folder, arguments.json, io::stdout()).await
 }
 
 /// Waits for a report and prints it, unless a signal ends the run.
@@ -137,6 +144,7 @@ async fn conclude(
     progress: &Progress,
     folder: Folder,
     json: bool,
+    output: impl Write,
 ) -> Result<ExitCode, AnyError> {
     // Dropping `run` ends the processes.
     let report = tokio::select! {
@@ -149,8 +157,8 @@ async fn conclude(
     };
     match report {
         Ok(report) => {
-            let printed = print(&report, json);
-            // Keeps the data of a failed audit even if the output is closed.
+            let printed = print(&report, json, output);
+            // Keeps the data of a failed audit even if printing the report fails.
             folder.finish(report.holds());
             printed?;
             Ok(if report.holds() {
@@ -216,8 +224,7 @@ fn read_work(arguments: &RunArguments) -> Result<(Work, String, Option<u64>), in
     }
 }
 
-fn print(report: &Report, json: bool) -> Result<(), AnyError> {
-    let mut output = io::stdout().lock();
+fn print(report: &Report, json: bool, mut output: impl Write) -> Result<(), AnyError> {
     if json {
         writeln!(output, "{}", serde_json::to_string(report)?)?;
     } else {
@@ -247,7 +254,7 @@ impl Folder {
         if fs::read_dir(named).map_err(unusable)?.next().is_some() {
             return Err(format!("the data folder {folder} (--data) is not empty; name a new one").into());
         }
-        // Canonical, because the processes may have another working directory.
+        // Canonical, because the processes may have a different working directory.
         Ok(Self::Named(named.canonicalize().map_err(unusable)?))
     }
 
@@ -269,5 +276,25 @@ impl Folder {
             "the data of all processes is kept in {}",
             kept.display()
         );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::{pending, ready};
+
+    use super::*;
+    use crate::report::tests::failed_report;
+
+    #[tokio::test]
+    async fn the_data_of_a_failed_audit_is_kept_if_printing_fails() {
+        let parent = TempDir::new().unwrap();
+        let folder = Folder::Temporary(TempDir::new_in(parent.path()).unwrap());
+        let data = folder.path().to_owned();
+        let (run, progress) = (ready(Ok(failed_report())), Progress::hidden(0));
+        let full_output = io::Cursor::new([0_u8; 0]);
+        let ended = conclude(run, pending(), &progress, folder, false, full_output).await;
+        assert!(ended.unwrap_err().is::<io::Error>());
+        assert!(data.exists());
     }
 }

@@ -50,7 +50,7 @@ enum Server {
     MariaDb(MariaDbServer),
 }
 
-/// A database server failed, or has data that no bank writes.
+/// A database server failed, or holds malformed data.
 #[derive(Debug, Error)]
 pub enum DatabaseError {
     /// The server cannot be started or killed.
@@ -86,7 +86,7 @@ pub struct Database {
     product: Product,
     url: String,
     log: PathBuf,
-    /// Locked only on blocking threads, because a start of the server takes a while.
+    /// Locked only on blocking threads, because starting the server takes a while.
     server: Arc<Mutex<Server>>,
 }
 
@@ -234,7 +234,7 @@ impl Database {
             .map_err(|source| DatabaseError::Server { bank, source })
     }
 
-    /// Runs statements, and returns the rows. Connects anew each time, because the server may have been killed since the last query.
+    /// Runs statements, and returns the rows. Reconnects each time, because the server may have been killed since the last query.
     async fn query(&self, sql: &str) -> Result<Vec<Row>, DatabaseError> {
         let rows = match self.product {
             Product::Postgres => query_postgres(&self.url, sql).await.map_err(BoxError::from),

@@ -12,7 +12,7 @@
 //! # How a run goes
 //!
 //! [`run`](run()) shows the sequence. [`input`] and [`generate`](mod@generate) provide transfers, [`cluster`] runs the processes,
-//! [`faults`] kills them by a [`schedule`] or [`tls_change`] changes their TLS setup, [`observer`] polls their status, [`load`] submits
+//! [`faults`] kills them on a [`schedule`] or [`tls_change`] changes their TLS setup, [`observer`] polls their status, [`load`] submits
 //! transfers, [`alerts`] checks that no alert fires, [`auditor`] audits during the run and [`audit`](mod@audit) after it, and [`report`]
 //! prints the result. [`follow_runbook`] runs the same load and audit while it follows the operators' manual.
 

@@ -221,4 +221,4 @@ fn kind(reason: &AbortReason) -> String {
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

@@ -30,7 +30,7 @@ use crate::workload::auditor::audit_periodically;
 use crate::workload::load::{LoadOptions, Work, submit_all};
 use crate::workload::progress::Progress;
 
-/// Timeout of the cluster's start. It takes about two seconds.
+/// Timeout of the cluster's start, which usually takes about two seconds.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 /// Timeout for all transactions to finish everywhere after the load. Killed processes are restarted before this wait begins.
 const QUIESCENCE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -40,9 +40,9 @@ const QUIESCENCE_TIMEOUT: Duration = Duration::from_secs(60);
 pub struct Options {
     /// The transfers to run.
     pub work: Work,
-    /// A description of their source.
+    /// A description of the transfers' source.
     pub input: String,
-    /// The seed, if they are generated.
+    /// The seed, if the transfers are generated.
     pub seed: Option<u64>,
     /// Options of the load.
     pub load: LoadOptions,
@@ -86,7 +86,7 @@ pub enum Problem {
     /// A process failed, or was not ready before the timeout.
     #[error(transparent)]
     Process(#[from] ProcessError),
-    /// The certificates cannot be made.
+    /// The certificates cannot be generated.
     #[error(transparent)]
     Certificates(#[from] CertificatesError),
     /// The certificates cannot be used.

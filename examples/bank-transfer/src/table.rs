@@ -95,7 +95,7 @@ impl fmt::Display for Report {
 
 fn times_killed(count: u64) -> String {
     match count {
-        0 => "not once".to_owned(),
+        0 => "never".to_owned(),
         1 => "once".to_owned(),
         more => format!("{more} times"),
     }

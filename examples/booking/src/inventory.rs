@@ -1,8 +1,8 @@
 //! The resource manager of all three services. Unlike the reference bank (`bank-transfer`), it manages unique items, held by
 //! interactive transactions.
 //!
-//! A seat and a room can be claimed once, a card up to its limit. `prepare` holds a claim in memory; `commit` writes it to the
-//! ledger. The ledger is keyed by transaction, so `commit` is idempotent.
+//! A seat or a room can be claimed once; a card can be charged up to its limit. `prepare` holds a claim in memory; `commit` writes it to
+//! the ledger. The ledger is keyed by transaction, so `commit` is idempotent.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -131,7 +131,7 @@ impl Inventory {
         self.lock().held.get(&transaction).cloned()
     }
 
-    /// Holds a claim, or returns the reason of a refusal.
+    /// Holds a claim, or returns the reason for refusing it.
     fn hold(&self, transaction: TransactionId, mut claim: Claim) -> Result<Claim, String> {
         if claim.traveller.len() > NAME_BYTES || claim.item.len() > NAME_BYTES {
             return Err(format!("a name has more than {NAME_BYTES} bytes"));
@@ -294,7 +294,7 @@ mod tests {
         match inventory.prepare(tx(number), operation).await.unwrap() {
             Preparation::Yes { redo } => Ok(redo),
             Preparation::No { reason } => Err(reason),
-            Preparation::ReadOnly => unreachable!("claims write"),
+            Preparation::ReadOnly => unreachable!("a claim is never read-only"),
         }
     }
 

@@ -39,7 +39,7 @@ pub enum ServiceKind {
 }
 
 impl ServiceKind {
-    /// All of them.
+    /// All three services.
     pub const ALL: [Self; 3] = [Self::Seats, Self::Hotel, Self::Payment];
 
     /// The name of the service and of its participant.

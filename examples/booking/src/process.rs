@@ -111,7 +111,7 @@ pub async fn run(config: ServiceConfig) -> Result<(), ServiceError> {
         participant: participant.clone(),
         crashes: config.crashes,
     };
-    // The process ends when either completes, so dropping the other loses nothing.
+    // The process ends when either future completes, so dropping the other loses nothing.
     tokio::select! {
         served = serve(service, listener) => served,
         reason = participant.stopped() => Err(ServiceError::Stopped(reason)),

@@ -25,7 +25,6 @@ use crate::wire::{GetStatusReply, GetStatusRequest, ListRequest};
 const CARDS: usize = 50;
 /// Timeout of the cluster's start, and of finishing all transactions.
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
-/// Timeout of the votes on a journey.
 const VOTING_TIMEOUT: Duration = Duration::from_secs(50);
 /// Timeout of one call for a status or a page of a ledger.
 const CALL_TIMEOUT: Duration = Duration::from_secs(15);
@@ -80,7 +79,7 @@ impl RunClient {
         })
     }
 
-    /// Waits until every service serves and is registered.
+    /// Waits until every service responds and is registered.
     pub async fn until_ready(&self, cluster: &mut Cluster) -> Result<(), RunError> {
         let ready = |status: &GetStatusReply| status.registered;
         self.until("a service is not registered", cluster, ready).await
@@ -122,7 +121,7 @@ impl RunClient {
             .into_inner())
     }
 
-    /// Books journeys, with a limit on those in flight.
+    /// Books journeys, with at most `concurrency` in flight.
     pub async fn book(&self, orders: Vec<Order>, concurrency: usize) -> Vec<Outcome> {
         let book = |order: Order| async move { self.client.book(&order).await };
         futures::stream::iter(orders)

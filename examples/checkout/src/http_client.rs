@@ -16,7 +16,7 @@ use unanimo_messages::BoxError;
 /// Timeout of a request: longer than the shop may take, and shorter than the timeout of a message's handler.
 const TIMEOUT: Duration = Duration::from_secs(40);
 
-/// Sends requests, over connections that clones share.
+/// An HTTP client. Clones share a connection pool.
 #[derive(Clone)]
 pub struct HttpClient(Client<HttpConnector, Full<Bytes>>);
 
@@ -45,7 +45,7 @@ impl HttpClient {
         });
         answered
             .await
-            .map_err(|_| format!("{url} did not answer within {TIMEOUT:?}"))?
+            .map_err(|_| format!("POST {url} timed out after {TIMEOUT:?}"))?
     }
 
     /// Calls a service that deduplicates requests by key. Any status but success is an error, after which the consumer retries the

@@ -97,7 +97,7 @@ impl Mailer {
                 "customer": customer,
                 "content": format!("Thank you for your order: {quantity} {item}."),
             });
-            // The message's key is the id of the order's transaction. If the process crashes before the commit, the call is
+            // The message's key is the id of the order's transaction. If the process crashes before the local commit, the call is
             // retried with the same key.
             self.http.call(&self.mails, &received.key, &mail).await?;
             let note = "update orders set paid = $2, mailed = clock_timestamp() where id = $1";

@@ -60,7 +60,7 @@ async fn run(settings: ExternalServiceSettings, table: &str, router: Router) -> 
     Ok(axum::serve(listener, router).await?)
 }
 
-/// Records a charge. The layer commits it together with the response and the idempotency key.
+/// Records a charge. The idempotency layer commits it together with the response and the key.
 async fn charge(sql: Transaction<PostgresConnection>, Json(charge): Json<Charge>) -> StatusCode {
     let insert = "insert into charges (customer, cents) values ($1, $2)";
     status(sql.execute(insert, &[&charge.customer, &charge.cents]).await)

@@ -46,7 +46,7 @@ pub struct PaymentServiceSettings {
     charges: String,
 }
 
-/// The part of an order that this service needs. It is also the provider's request.
+/// The part of an order that this service needs. It is also the body of the request to the payment provider.
 #[derive(Deserialize, Serialize)]
 struct Payment {
     customer: String,
@@ -88,7 +88,7 @@ impl Cashier {
         let mut sql = self.database.connect().await?;
         sql.begin().await?;
         if self.inbox.once(&mut sql, &due).await? {
-            // The message's key is the id of the order's transaction. If the process crashes before the commit, the call is
+            // The message's key is the id of the order's transaction. If the process crashes before the local commit, the call is
             // retried with the same key.
             self.http.call(&self.charges, &due.key, &payment).await?;
             let note = "update payments set charged = clock_timestamp() where id = $1";

@@ -25,7 +25,7 @@ use uuid::Uuid;
 
 use crate::page::{self, Progress};
 
-/// How long an order is retried while a service is busy or down. The layer's own timeout is 30 seconds.
+/// How long an order is retried while a service is busy or down. The idempotency layer's own timeout is 30 seconds.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
 const INITIAL_BACKOFF: Duration = Duration::from_millis(10);
@@ -74,7 +74,7 @@ pub fn router(shop: Shop) -> Router {
     routes(shop).layer(layer)
 }
 
-/// The routes without the layer, for comparison: each request counts as a new order.
+/// The routes without the idempotency layer, for comparison: each request counts as a new order.
 pub fn router_without_keys(shop: Shop) -> Router {
     routes(shop).layer(map_request(add_new_key))
 }
@@ -119,15 +119,19 @@ pub async fn answer(client: &Client, key: &IdempotencyKey, basket: &Basket) -> R
         }
         Ok((_, Decision::Abort(reason))) => (StatusCode::CONFLICT, refusal(reason)).into_response(),
         Err(error) if is_mismatch(&*error) => {
-            // The price is part of the order. It may have changed since an earlier request with this key, which got no answer but may have
+            // The price is part of the order, and may have changed since an earlier request with this key, which got no answer but may have
             // succeeded.
-            let message = "an order with this key and another content or price may have been placed: ask the shop before you use a new key";
+            let message = "this key may have placed an order with a different basket or price; ask the shop before using a new key";
             (StatusCode::UNPROCESSABLE_ENTITY, message).into_response()
         }
         Err(error) => {
             let error = error_chain(&*error);
             tracing::warn!(%key, error, "order outcome unknown; a retry with the same key returns it");
-            (StatusCode::SERVICE_UNAVAILABLE, "repeat the request").into_response()
+            (
+                StatusCode::SERVICE_UNAVAILABLE,
+                "order outcome unknown; retry with the same idempotency key",
+            )
+                .into_response()
         }
     }
 }

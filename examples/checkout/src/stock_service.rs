@@ -62,7 +62,7 @@ impl Reservation for Stock {
 /// Runs the service until it fails.
 pub async fn run(settings: StockServiceSettings) -> Result<(), BoxError> {
     let mut sql = Conn::from_url(&settings.database).await?;
-    // The server's default may be off.
+    // The server may have autocommit disabled by default.
     sql.query_drop("set autocommit = 1").await?;
     sql.query_drop(include_str!("../schema/stock.sql")).await?;
     sql.disconnect().await?;

@@ -102,10 +102,10 @@ fn a_retried_request_skips_the_backoff_of_earlier_attempts() {
         let text = format!("019b4a51-{time:04}-7000-8000-000000000001");
         text.parse().unwrap()
     };
-    let pause = Duration::from_millis(10);
-    let mut backoff = Backoff::new(pause, pause);
+    let delay = Duration::from_millis(10);
+    let mut backoff = Backoff::new(delay, delay);
     assert_eq!(backoff_after(id(1), id(2), &mut backoff), Duration::ZERO);
-    assert_eq!(backoff_after(id(3), id(2), &mut backoff), pause);
+    assert_eq!(backoff_after(id(3), id(2), &mut backoff), delay);
 }
 
 #[test]

@@ -55,7 +55,7 @@ pub async fn place_until(
         ("stock".parse()?, Operation::new(goods.to_string())),
     ];
     let begun = client.new_transaction();
-    let (mut attempt, mut pause) = (1, Duration::from_millis(10));
+    let (mut attempt, mut backoff) = (1, Duration::from_millis(10));
     loop {
         // An idempotency key always returns its first outcome, so each attempt needs its own key.
         let key = IdempotencyKey::new(&format!("order {}, attempt {attempt}", order.number))?;
@@ -72,8 +72,8 @@ pub async fn place_until(
                 // Transaction ids rise with time, so an id above `begun` belongs to this call. Attempts of an earlier call have backed off
                 // already; if this call backed off for each of them again, it might never reach a new attempt.
                 if id > begun {
-                    tokio::time::sleep(pause).await;
-                    pause = (2 * pause).min(MAX_BACKOFF);
+                    tokio::time::sleep(backoff).await;
+                    backoff = (2 * backoff).min(MAX_BACKOFF);
                 }
                 attempt += 1;
             }

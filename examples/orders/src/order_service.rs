@@ -9,7 +9,7 @@ use tokio::net::TcpListener;
 use unanimo_participant::{Participant, ParticipantOptions};
 use unanimo_postgres_sqlx::{BoxError, Postgres, Vote};
 
-/// The files that create the tables, in order. sqlx has its own migrator, in its feature `migrate`.
+/// The files that create the tables, in order. sqlx has its own migrator, behind its `migrate` feature.
 const MIGRATIONS: [(&str, &str); 2] = [
     ("1_orders", include_str!("../migrations/orders/1_orders.sql")),
     (
@@ -46,7 +46,7 @@ async fn record(sql: &mut PgConnection, order: Order) -> Result<Vote, BoxError> 
     Ok(Vote::Yes)
 }
 
-/// Serves at this address until it fails. All state is in the database, so several of these processes may run.
+/// Runs the service at this address until an error stops it. All state is in the database, so several of these processes may run.
 pub async fn run(database: &str, address: &str, coordinators: Vec<String>) -> Result<(), BoxError> {
     let (cluster, name) = ("shop".parse()?, "orders".parse()?);
     let mut options = ParticipantOptions::without_folder(cluster, name, address, coordinators);

@@ -58,8 +58,8 @@ impl Reservation for Stock {
     }
 }
 
-/// Serves at this address until it fails. `database` begins with `mysql:`, the driver's scheme. `data` is the folder for the
-/// participant's journal, which no other process may use.
+/// Runs the service at this address until an error stops it. `database` begins with `mysql:`, the driver's scheme. `data` is the folder for
+/// the participant's journal, which no other process may use.
 pub async fn run(
     database: &str,
     address: &str,
@@ -79,7 +79,7 @@ pub async fn run(
 /// Applies the migrations that the database does not have yet. The driver uses TLS only if the URL has `require_ssl=true`.
 async fn migrate(database: &str) -> Result<(), BoxError> {
     let mut sql = Conn::from_url(database).await?;
-    // The server's default may be off.
+    // The server may have autocommit disabled by default.
     sql.query_drop("set autocommit = 1").await?;
     sql.query_drop("create table if not exists migrations (name varchar(100) primary key) engine = InnoDB")
         .await?;

@@ -91,7 +91,7 @@ async fn a_sold_out_item_leaves_no_order() {
 async fn a_timeout_is_never_reported_as_an_abort() {
     let (_folder, mut shop, client) = open_shop().await;
     let order = lamp_order(1, 1);
-    // The first attempt aborts, because the stock service is down until after its voting deadline.
+    // The first attempt aborts, because the stock service is down until after the voting deadline.
     let mut options = ClientOptions::new("shop".parse().unwrap(), shop.coordinators());
     options.voting_timeout = Some(Duration::from_millis(1));
     let short_timeout_client = Client::new(options, TcpConnector::shared().as_ref()).unwrap();

@@ -21,7 +21,7 @@ const SYSTEM_TABLES: [&str; 3] = [
     "system_tables_data.sql",
 ];
 
-/// The bootstrap statements before those of the system tables, one on each line.
+/// The bootstrap statements that run before the system tables are created, one per line.
 const BEGIN: &str = "create database mysql;\nuse mysql;\nset @auth_root_socket=null;\n";
 
 /// The last bootstrap statement.

@@ -13,7 +13,7 @@ use nix::unistd::{Uid, User};
 use super::server::{Product, Server, run, system};
 use crate::{ServerError, make_certificates};
 
-/// Where Debian has the programs, one folder for each version.
+/// Debian's installation folder, with a subfolder for each version.
 const DEBIAN: &str = "/usr/lib/postgresql";
 
 /// A server with an empty database cluster. It listens on the loopback interface and trusts every user of this machine.
@@ -51,7 +51,7 @@ impl Product for Postgres {
         if !server.data().join("postmaster.pid").exists() {
             return Ok(());
         }
-        // Like a start, this mode of PostgreSQL 15 and later frees the previous server's shared memory. It exits without a recovery.
+        // Like a normal start, `--check` (PostgreSQL 15 and later) frees the previous server's shared memory. It skips recovery.
         let mut check = server.command(Self::PROGRAM);
         run(Self::PROGRAM, check.args(["--check", "-D"]).arg(server.data()))
     }
@@ -127,7 +127,7 @@ impl PostgresServer {
         format!("postgres://postgres@{}/{database}", self.address())
     }
 
-    /// Makes [certificates](make_certificates) in the server's folder, and makes the server's user the owner of its key.
+    /// Makes [certificates](make_certificates) in the server's folder, and makes the server's user the owner of `server.key`.
     pub fn make_certificates(&self) -> Result<(), ServerError> {
         make_certificates(self.folder())?;
         for name in ["server.crt", "server.key"] {
@@ -237,7 +237,7 @@ mod tests {
 
     #[test]
     fn a_killed_server_restarts_and_drop_removes_its_folder() {
-        // Only its owner, who may be root, has access to a temporary folder.
+        // A temporary folder is accessible only to its owner, who may be root.
         let temporary = tempfile::tempdir().unwrap();
         fs::create_dir(temporary.path().join("run")).unwrap();
         let folder = temporary.path().join("run/server");

@@ -59,7 +59,7 @@ impl PrometheusServer {
         Ok(server)
     }
 
-    /// The content at a path, such as `/api/v1/alerts`. None if the server refuses the request, or does not answer.
+    /// The body of an HTTP GET for a path, such as `/api/v1/alerts`. None if the request fails or times out, or the status is not 200.
     pub fn get(&self, path: &str) -> Option<String> {
         let mut stream = TcpStream::connect(self.address()).ok()?;
         stream.set_read_timeout(Some(REPLY_TIMEOUT)).ok()?;

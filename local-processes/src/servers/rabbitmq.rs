@@ -37,8 +37,8 @@ pub struct RabbitMq(PathBuf);
 
 impl Product for RabbitMq {
     const PROGRAM: &'static str = "rabbitmq-server";
-    // A start takes up to ten CPU seconds, and may get only a fifteenth of a processor beside PostgreSQL: each backend is a
-    // session of its own, and Linux gives every session the same share (autogroups).
+    // A start takes up to ten CPU seconds, and may get only a fifteenth of a processor while PostgreSQL is busy: each PostgreSQL backend is
+    // a process session of its own, and Linux gives every session the same share (autogroups).
     const TIMEOUT: Duration = Duration::from_secs(600);
     // High, because Erlang logs a long crash report after the cause of a failed start.
     const REPORTED_LINES: usize = 200;

@@ -84,7 +84,7 @@ impl<P: Product> Server<P> {
         })
     }
 
-    /// Adds or changes settings from the next start on.
+    /// Adds or changes settings. They take effect at the next start.
     pub fn set(&mut self, settings: &[(&str, &str)]) {
         for (name, value) in settings {
             self.settings.retain(|(other, _)| other != name);
@@ -103,8 +103,8 @@ impl<P: Product> Server<P> {
         self.shut_down(P::STOP)
     }
 
-    /// Kills the server and all its processes, and waits for their end. Unlike a power loss, this keeps unsynced writes, which are in the
-    /// page cache.
+    /// Kills the server and all its processes, and waits for them to exit. Unlike a power loss, this keeps unsynced writes, which are in
+    /// the page cache.
     pub fn kill(&mut self) -> Result<(), ServerError> {
         let Some(mut running) = self.running.take() else {
             return Ok(());
@@ -118,7 +118,7 @@ impl<P: Product> Server<P> {
         Ok(())
     }
 
-    /// Keeps the folder with data and log when the server is dropped. If this process is killed, the guard deletes it nevertheless.
+    /// Keeps the folder with data and log when the server is dropped. If this process is killed, the guard still deletes the folder.
     pub fn keep_folder(&mut self) {
         self.keeps_folder = true;
     }

@@ -8,8 +8,8 @@
 //! taking the lock, and the decision follows both votes.
 //!
 //! Suppose bank A applied a transfer before the audit read at A. The transfer had committed, so bank B had prepared it before that read,
-//! and thus before the audit's decision. B prepares no transfer between the audit's lock and its decision, so B prepared this one before
-//! the audit took B's lock. The audit therefore waited until B had applied the transfer, too. An audit never sees half a transfer.
+//! and thus before the audit's decision. B prepares no transfer between the audit's lock and its decision, so B prepared the transfer
+//! before the audit took B's lock. The audit therefore waited until B had applied the transfer, too. An audit never sees half a transfer.
 //!
 //! # Deadlocks
 //!

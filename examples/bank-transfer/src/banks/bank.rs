@@ -95,14 +95,14 @@ impl Bank {
             for &(account, balance) in accounts {
                 if account.bank() != self.name {
                     return refused(format!(
-                        "account {account} is kept by {}, this is {}",
+                        "account {account} belongs to {}, not {}",
                         account.bank(),
                         self.name
                     ));
                 }
                 match self.books.balance(account)? {
                     Some(open) if open != balance => {
-                        return refused(format!("account {account} is open already, with {open} in it"));
+                        return refused(format!("account {account} is already open with balance {open}"));
                     }
                     Some(_) => {}
                     None => {
@@ -129,7 +129,7 @@ impl Bank {
         })
     }
 
-    /// A page of accounts after this one, sorted by name.
+    /// A page of the accounts that follow `after`, sorted by name.
     pub fn accounts(
         &self,
         after: Option<AccountId>,
@@ -147,7 +147,7 @@ impl Bank {
         self.books.ledger(after, limit)
     }
 
-    /// A page of committed audits after this one, sorted by id.
+    /// A page of the committed audits that follow `after`, sorted by id.
     pub fn audits(
         &self,
         after: Option<TransactionId>,
@@ -157,7 +157,7 @@ impl Bank {
     }
 
     /// Prepares an operation once no audit blocks it. Before it refuses the operation, it waits once for pending changes of the operation's
-    /// accounts to reach the disk, because such a credit may cover the amount.
+    /// accounts to reach the disk, because a pending credit may cover the amount.
     pub(crate) async fn prepare_move(
         &self,
         transaction: TransactionId,
@@ -205,15 +205,23 @@ impl Bank {
     }
 
     /// Checks that an amount is available. Takes no holds, so it neither waits for audits nor blocks them.
-    pub(crate) fn check(&self, account: AccountId, at_least: Cents) -> Result<Preparation, BankError> {
-        let promises = self.promises();
-        let checked = promises
-            .holds
-            .check(account, at_least, self.own_balance(account)?);
-        Ok(match checked {
-            Ok(()) => Preparation::ReadOnly,
-            Err(refusal) => refused(&refusal),
-        })
+    /// Like a debit, it waits once for pending changes of the account to reach the disk before it refuses.
+    pub(crate) async fn check(&self, account: AccountId, amount: Cents) -> Result<Preparation, BankError> {
+        let debit = Operation::Debit { account, amount };
+        let mut waited_for_disk = false;
+        loop {
+            {
+                let promises = self.promises();
+                let Err(refusal) = promises.holds.check(account, amount, self.own_balance(account)?) else {
+                    return Ok(Preparation::ReadOnly);
+                };
+                if waited_for_disk || promises.holds.are_settled(debit) {
+                    return Ok(refused(&refusal));
+                }
+            }
+            self.checkpointer.wait_durable().await?;
+            waited_for_disk = true;
+        }
     }
 
     /// Reads the sum of all accounts once no transfer is prepared, and blocks new ones until the decision: see
@@ -349,7 +357,7 @@ fn refused(refusal: &Refusal) -> Preparation {
     }
 }
 
-/// A No that a retry may turn into a Yes.
+/// A transient No: a retry as a new transaction may succeed.
 pub(crate) fn busy(why: &str) -> Preparation {
     Preparation::No {
         reason: format!("busy: {why}"),

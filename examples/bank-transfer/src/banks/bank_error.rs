@@ -10,10 +10,10 @@ pub enum BankError {
     /// The table failed. The last change may or may not be on disk.
     #[error(transparent)]
     Table(#[from] TableError),
-    /// The table contains something that no bank writes.
+    /// The table contains a malformed key or value.
     #[error("the accounts are damaged: {what}")]
     Damaged {
-        /// What was found that should be impossible.
+        /// Describes the malformed entry.
         what: String,
     },
     /// An operation was already applied or cannot be applied: the accounts do not match the participant's journal.

@@ -85,7 +85,7 @@ impl BankFiles {
         banks: impl Iterator<Item = &'a Self> + Clone,
     ) -> BTreeMap<TransactionId, Timestamp> {
         let is_decided = |transaction: &TransactionId, at: &Timestamp| {
-            // An Abort that arrives before the promise is recorded as a release.
+            // If an Abort overtakes the promise, the bank logs the Abort as a release.
             let logs = banks
                 .clone()
                 .flat_map(|bank| [&bank.decided_at, &bank.released_at]);
@@ -99,7 +99,7 @@ impl BankFiles {
             .collect()
     }
 
-    /// Adds the evidence of another process of the bank. The first promise and the first decision count.
+    /// Adds the evidence of another process of the bank. Keeps the earliest time of each promise and decision.
     pub(crate) fn add(&mut self, other: Self) {
         let add = |all: &mut BTreeMap<TransactionId, Timestamp>, more: BTreeMap<_, Timestamp>| {
             for (transaction, at) in more {

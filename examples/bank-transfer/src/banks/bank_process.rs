@@ -169,7 +169,7 @@ async fn run_with(
     let participant = Participant::start(options, resource_manager).await?;
     tracing::info!(bank = %config.name, "serving");
     let server = serve(bank, participant.clone(), listener, shutdown);
-    // The process ends when either completes, so dropping the other loses nothing.
+    // The process ends when either future completes, so cancelling the other loses nothing.
     tokio::select! {
         served = server => served,
         reason = participant.stopped() => match reason {
@@ -195,7 +195,7 @@ fn open(config: &BankConfig) -> Result<Bank, BankProcessError> {
     }
     let table: Arc<dyn Table> = Arc::new(opened.table);
     let (checkpointer, writer) = Checkpointer::new(Arc::clone(&table));
-    // The thread ends with the last handle on the checkpointer.
+    // The thread exits when the last handle to the checkpointer is dropped.
     drop(writer.spawn().map_err(|source| config.unusable(source))?);
     Ok(Bank::new(config.name, table, checkpointer))
 }

@@ -105,7 +105,7 @@ impl Books {
         }
     }
 
-    /// A page of accounts after this one, sorted by name.
+    /// A page of the accounts that follow `after`, sorted by name.
     pub(crate) fn accounts(
         &self,
         after: Option<AccountId>,
@@ -138,7 +138,7 @@ impl Books {
         entries.into_iter().map(entry).collect()
     }
 
-    /// A page of audits after this one, sorted by id.
+    /// A page of the audits that follow `after`, sorted by id.
     pub(crate) fn audits(
         &self,
         after: Option<TransactionId>,

@@ -27,7 +27,7 @@ pub struct DecisionLog<R> {
 /// The additional files of a participant without a data folder.
 struct SharedJournalLogs {
     promises: Arc<EventLog>,
-    /// Aborts of unpromised work. They do not end a time in doubt, because another process may have promised the same branch.
+    /// Aborts of unpromised work. They do not count as decisions, because another process may have promised the same branch.
     releases: EventLog,
 }
 
@@ -53,7 +53,7 @@ impl<R> DecisionLog<R> {
     fn record(log: &EventLog, transaction: TransactionId) {
         let line = format!("{} {transaction}", SystemClock.now().unix_ms());
         if let Err(error) = log.append(&line) {
-            // Without this line the branch counts as in doubt until the end of the run.
+            // Without its line in the file, the branch counts as in doubt until the end of the run.
             tracing::error!(%transaction, %error, "cannot record the time of the decision");
         }
     }

@@ -10,7 +10,7 @@ use crate::{AccountId, Cents, Operation};
 /// The holds of one bank. In memory only; at recovery they are restored from the participant's journal.
 ///
 /// Part of a balance can be *held* for a prepared transaction, or *applied* but not yet on disk. In the second case a crash restores the
-/// old balance and the hold. So a debit may not rely on credits that are prepared or not yet durable, and a credit may not rely on such
+/// old balance and the hold. So a debit must not rely on credits that are prepared or not yet durable, and a credit must not rely on such
 /// debits to stay within the maximum balance.
 #[derive(Debug, Default)]
 pub(crate) struct Holds {

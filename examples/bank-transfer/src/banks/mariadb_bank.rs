@@ -44,7 +44,7 @@ pub(crate) struct MariaDbBank {
 }
 
 impl MariaDbBank {
-    /// Connects to the server, and waits while it is down.
+    /// Connects to the server, and retries for up to `CONNECT_TIMEOUT` while the server is down.
     pub(crate) async fn connect(url: &str, participant: &ParticipantOptions) -> Result<Self, ConnectError> {
         let deadline = Instant::now() + CONNECT_TIMEOUT;
         let server = loop {
@@ -78,7 +78,7 @@ impl MariaDbBank {
     /// Publishes the cut in the database. Until the audit times out, all processes of the bank refuse transfers that started after the cut.
     async fn announce(&self, cut: Timestamp) -> Result<(), mysql_async::Error> {
         let mut connection = Conn::from_url(&self.url).await?;
-        // The server's default may be off.
+        // The server may have autocommit disabled by default.
         connection.query_drop("set autocommit = 1").await?;
         let announce = "update gate set cut_ms = ?, cut_until = now(3) + interval ? microsecond";
         let duration_us = (cut.since(SystemClock.now()) + AUDIT_TIMEOUT).as_micros() as u64;
@@ -88,14 +88,14 @@ impl MariaDbBank {
         connection.disconnect().await
     }
 
-    /// Reserves, with retries until the deadline: the server may be restarting, an audit at another process may hold the gate, or
-    /// prepared transfers may block an audit.
+    /// Prepares the operation as a reservation, with retries until the deadline: the server may be restarting, an audit at another process
+    /// may hold the gate, or prepared transfers may block an audit.
     async fn reserve(
         &self,
         transaction: TransactionId,
         operation: Bytes,
         deadline: Instant,
-        pause: Duration,
+        retry_interval: Duration,
     ) -> Result<Preparation, ResourceError> {
         loop {
             match self.reservations.prepare(transaction, operation.clone()).await {
@@ -112,7 +112,7 @@ impl MariaDbBank {
                         && Instant::now() < deadline => {}
                 prepared => return prepared,
             }
-            sleep(pause).await;
+            sleep(retry_interval).await;
         }
     }
 
@@ -133,7 +133,7 @@ impl ResourceManager for MariaDbBank {
         operation: Bytes,
     ) -> Result<Preparation, ResourceError> {
         let mut deadline = Instant::now() + TRANSFER_TIMEOUT;
-        let mut pause = RETRY_INTERVAL;
+        let mut retry_interval = RETRY_INTERVAL;
         match BankRequest::decode(&operation) {
             Ok(BankRequest::Move(_)) => self.wait_for_audits(transaction, deadline).await,
             Ok(BankRequest::Audit { cut }) => {
@@ -145,12 +145,14 @@ impl ResourceManager for MariaDbBank {
                     return Err(ResourceError::unavailable(error));
                 }
                 wait_for_cut(cut).await;
-                (deadline, pause) = (Instant::now() + AUDIT_TIMEOUT, AUDIT_RETRY_INTERVAL);
+                (deadline, retry_interval) = (Instant::now() + AUDIT_TIMEOUT, AUDIT_RETRY_INTERVAL);
             }
             // `reserve` reports malformed operations.
             Ok(BankRequest::Check { .. }) | Err(_) => {}
         }
-        let prepared = self.reserve(transaction, operation, deadline, pause).await;
+        let prepared = self
+            .reserve(transaction, operation, deadline, retry_interval)
+            .await;
         if !matches!(prepared, Ok(Preparation::Yes { .. })) {
             self.release(transaction);
         }
@@ -270,10 +272,17 @@ async fn hold(sql: &mut Sql, operation: Operation) -> Result<Vote, BoxError> {
             return refuse(sql, account, amount).await;
         }
     }
-    if let Some(account) = operation.credited()
-        && available(sql, account).await?.is_none()
-    {
-        return refuse(sql, account, amount).await;
+    if let Some(account) = operation.credited() {
+        let select = "select balance_cents from accounts where account = ?";
+        let balance: Option<u64> = sql.exec_first(select, (account.to_string(),)).await?;
+        let Some(balance) = balance.and_then(Cents::new) else {
+            return Ok(Vote::no(Refusal::UnknownAccount { account }.to_string()));
+        };
+        // Credits take no hold, so several prepared credits together can still exceed the maximum. That requires more than
+        // `Cents::MAX` in both banks together, or credits without a debit.
+        if balance.checked_add(amount).is_none() {
+            return Ok(Vote::no(Refusal::BalanceTooLarge { account, amount }.to_string()));
+        }
     }
     let transaction = sql.transaction().to_string();
     sql.exec_drop("insert into transfers values (?)", (transaction,))
@@ -310,8 +319,8 @@ async fn forget_transfer(sql: &mut Sql, transaction: String) -> Result<(), BoxEr
     Ok(sql.exec_drop(delete, (transaction,)).await?)
 }
 
-/// The accounts of an operation, each with the changes of `balance_cents` and `held_cents`. Sorted, because two transfers between
-/// the same accounts would deadlock otherwise.
+/// The accounts of an operation, each with the amounts to add to `balance_cents` and to subtract from `held_cents`. Sorted, because two
+/// transfers between the same accounts would deadlock otherwise.
 fn changes(operation: Operation) -> Vec<(AccountId, i64, i64)> {
     let amount = operation.amount().get().cast_signed();
     let debited = operation.debited().map(|account| (account, -amount, amount));
@@ -386,10 +395,16 @@ mod tests {
         let audit = BankRequest::Audit {
             cut: SystemClock.now(),
         };
+        // Exceeds the maximum by one cent, if the held amount counts as part of the balance.
+        let credit = BankRequest::Move(Operation::Credit {
+            account: one,
+            amount: amount(Cents::MAX.get() - 99_999),
+        });
         let held = reserve(1, debit(one, 60_000)).await;
         for (request, says) in [
             (debit(one, 40_001), "400.00 available, 400.01 is needed"),
             (debit(unknown, 1), "unknown account: south-005000"),
+            (credit, "balance too large: south-000001"),
             (audit, "busy: transfers are in flight"),
         ] {
             let refused = reserve(2, request).await;
@@ -419,7 +434,7 @@ mod tests {
         assert!(tables.repeated.is_empty());
         assert_eq!(database.prepared().await.unwrap(), 0);
 
-        // A reservation counts until all its traces are gone.
+        // A reservation counts as prepared until its branch row, its transfer row and its hold are all gone.
         reserve(7, debit(one, 1)).await;
         let mut sql = Conn::from_url(database.url()).await.unwrap();
         for (remove, left) in [

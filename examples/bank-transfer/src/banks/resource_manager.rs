@@ -17,7 +17,7 @@ impl ResourceManager for Bank {
     ) -> Result<Preparation, ResourceError> {
         Ok(match BankRequest::decode(&operation) {
             Ok(BankRequest::Move(operation)) => self.prepare_move(transaction, operation).await?,
-            Ok(BankRequest::Check { account, at_least }) => self.check(account, at_least)?,
+            Ok(BankRequest::Check { account, at_least }) => self.check(account, at_least).await?,
             Ok(BankRequest::Audit { cut }) => self.prepare_audit(transaction, cut).await?,
             Err(malformed) => Preparation::No {
                 reason: malformed.to_string(),

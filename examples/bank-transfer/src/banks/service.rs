@@ -149,7 +149,7 @@ fn account(message: wire::Account) -> Result<(AccountId, Cents), Status> {
     Ok((account, balance))
 }
 
-/// Parses the start of a page; empty means the first one.
+/// Parses a pagination cursor. An empty cursor selects the first page.
 fn page_after<T, E>(after: &str) -> Result<Option<T>, Status>
 where
     T: std::str::FromStr<Err = E>,

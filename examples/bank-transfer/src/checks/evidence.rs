@@ -23,7 +23,7 @@ use crate::{
     AccountId, BankFiles, BankFilesError, BankName, Cents, MAX_PAGE, Operation, opening_balances, wire,
 };
 
-/// Timeout of one query; a page of a ledger takes some milliseconds.
+/// Timeout of one query; a page of a ledger takes a few milliseconds.
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// Concurrent queries of outcomes.
 const CONCURRENCY: usize = 64;
@@ -56,14 +56,14 @@ pub enum EvidenceError {
     /// The coordinators do not answer.
     #[error("cannot query the outcome of transaction {transaction}: {source}")]
     Coordinators {
-        /// The transaction whose outcome is asked for.
+        /// The transaction whose outcome was queried.
         transaction: TransactionId,
         /// How the call to the coordinators failed.
         source: CallError,
     },
 }
 
-/// Opens the accounts of the banks without a database.
+/// Opens the accounts of each bank that has no database.
 pub(crate) async fn load_accounts(observer: &Observer, databases: &Databases) -> Result<(), EvidenceError> {
     for bank in BankName::ALL {
         if databases.contains_key(&bank) {
@@ -225,7 +225,7 @@ async fn query_sums(
     }
 }
 
-/// Terminates the banks and reads their files: prepared branches, and when they received the decisions.
+/// Terminates the banks and reads their files: the prepared branches, and when each decision arrived.
 pub(crate) async fn read_bank_files(
     cluster: &mut Cluster,
 ) -> Result<BTreeMap<BankName, BankFiles>, EvidenceError> {
@@ -245,7 +245,7 @@ pub(crate) async fn read_bank_files(
 pub(crate) async fn read_folders(bank: BankName, folders: Vec<PathBuf>) -> Result<BankFiles, EvidenceError> {
     let mut files = BankFiles::default();
     for folder in folders {
-        // Blocking: the files may have many megabytes.
+        // Runs on a blocking thread, because the files may be many megabytes long.
         let read = tokio::task::spawn_blocking(move || BankFiles::read(&folder)).await;
         match read {
             Ok(read) => files.add(read.map_err(|source| EvidenceError::Files { bank, source })?),
@@ -272,7 +272,7 @@ async fn call_bank<A>(
     match timeout(TIMEOUT, call).await {
         Ok(Ok(reply)) => Ok(reply.into_inner()),
         Ok(Err(status)) => Err(unreadable(bank, status.message())),
-        Err(_) => Err(unreadable(bank, format!("no answer within {TIMEOUT:?}"))),
+        Err(_) => Err(unreadable(bank, format!("call timed out after {TIMEOUT:?}"))),
     }
 }
 

@@ -87,7 +87,8 @@ mod tests {
 
     #[test]
     fn branches_in_doubt_at_a_leaders_death_are_selected() {
-        // Resolved before the leader's death, in doubt at that time, prepared during it, prepared after it.
+        // The leader kill lasts from 200 to 210. The branches are: decided before it, in doubt throughout, prepared during it, and prepared
+        // after it.
         let spans = [(100, 190), (150, 900), (205, 230), (211, 1211)];
         let mut bank = BankFiles::default();
         for (number, (promised, decided_at)) in (1..).zip(spans) {

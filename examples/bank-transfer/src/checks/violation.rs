@@ -98,7 +98,7 @@ pub enum Violation {
     BalanceDiffers {
         /// The account whose balance and ledger disagree.
         account: AccountId,
-        /// The opening balance and all ledger entries, added up.
+        /// The opening balance plus all ledger entries.
         expected: i128,
         /// The balance that the bank has, in cents.
         actual: i128,

@@ -23,7 +23,7 @@ pub(crate) struct AlertMonitor {
 }
 
 impl AlertMonitor {
-    /// Starts the server in this folder. It scrapes the targets, `host:port`, and evaluates the rules of a file.
+    /// Starts the server in this folder. It scrapes `targets` (each `host:port`) and evaluates the rules in the file `rules`.
     pub(crate) fn start(rules: &Path, folder: &Path, targets: &[String]) -> Result<Self, String> {
         let read = fs::read_to_string(rules);
         let text = read.map_err(|error| format!("cannot read {} (--alerts): {error}", rules.display()))?;

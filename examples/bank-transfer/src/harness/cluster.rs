@@ -295,7 +295,7 @@ impl Cluster {
         self.start_process(role)
     }
 
-    /// Starts a process that is not running, with the data that it has.
+    /// Starts a process that is not running, on its existing data.
     pub fn start_process(&mut self, role: Role) -> Result<(), ProcessError> {
         let starts = self.starts.entry(role).or_default();
         let executable = self.programs.at_start(role, *starts);

@@ -133,7 +133,7 @@ impl<'a> Faults<'a> {
         }
     }
 
-    /// Kills and restarts processes until the load has ended and all of them run again. Fails if a process exits unexpectedly.
+    /// Kills and restarts processes until the load has ended and all of them are running again. Fails if a process exits unexpectedly.
     pub async fn inject(mut self) -> Result<InjectedFaults, FaultError> {
         let mut reached = self.progress.subscribe();
         loop {
@@ -173,7 +173,7 @@ impl<'a> Faults<'a> {
         Ok(self.injected)
     }
 
-    /// Injects the periodic kills that are due, if enough other processes run.
+    /// Injects the periodic kills that are due, if enough other processes are running.
     async fn kill_periodic(&mut self) -> Result<(), FaultError> {
         for victim in self.schedule.repeats_due(self.started.elapsed()) {
             let can_spare = match victim {

@@ -94,7 +94,7 @@ impl Observer {
         None
     }
 
-    /// Whether there is a leader to which both banks have registered.
+    /// Whether there is a leader with which both banks have registered.
     pub async fn is_ready(&self) -> bool {
         let Some(leader) = self.leader().await else {
             return false;
@@ -113,7 +113,7 @@ impl Observer {
         let Some(leader) = self.leader().await else {
             return false;
         };
-        // The nodes are queried after the leader, so their logs may be ahead of the index that it reported.
+        // The nodes are queried after the leader, so their logs may be ahead of the index that the leader reported.
         for &node in self.coordinators.keys() {
             let caught_up = self.status(node).await.is_some_and(|status| {
                 status.leader == leader.node && status.last_log_index >= leader.applied_index
@@ -145,7 +145,7 @@ impl Observer {
         match self.leader().await {
             Some(leader) if leader.in_flight + leader.completing > 0 => {
                 return Err(format!(
-                    "the leader has {} in flight and {} to deliver",
+                    "the leader has {} transactions in flight and {} decisions to deliver",
                     leader.in_flight, leader.completing
                 ));
             }

@@ -186,7 +186,8 @@ impl Schedule {
         Fault::of(victim)
     }
 
-    /// Postpones a fault because too few other processes run. If the delay would exceed `DELAY_MAX`, the fault moves to a later slot.
+    /// Postpones a fault because too few other processes are running. If the delay would exceed `DELAY_MAX`, the fault moves to a later
+    /// slot.
     pub(crate) fn postpone(&mut self, victim: Victim, until: Duration) {
         for repeat in self.of(victim) {
             while repeat.slot + DELAY_MAX < until {
@@ -339,7 +340,7 @@ mod tests {
         assert_eq!(schedule.next_repeat(), Some(ms(6000)));
         schedule.take_repeat(SOUTH, ms(6000));
         assert_eq!(schedule.next_repeat(), Some(ms(10_000)));
-        // The victim keeps its turn.
+        // A delay above `DELAY_MAX` moves the kill to the next slot, with the same victim.
         schedule.postpone(NORTH, ms(11_001));
         assert_eq!(schedule.next_repeat(), Some(ms(15_000)));
         assert_eq!(schedule.repeats_due(ms(15_000)), [NORTH]);

@@ -124,7 +124,7 @@ impl ChangeUnderLoad<'_> {
             &self.certificates.of_operator(),
             &former,
         )?;
-        self.print_event("every process has a certificate of the new authority");
+        self.print_event("every process has a certificate from the new authority");
         for (used, new) in &folders {
             copy(&[KEY, CERTIFICATE], new, used)?;
         }
@@ -189,7 +189,7 @@ impl ChangeUnderLoad<'_> {
         let target = progress.now().finished + TRANSFERS;
         let finished = async || {
             let reached = progress.now();
-            // A transfer with an unknown outcome ends the load early. That is no error here, because the report shows it.
+            // A transfer with an unknown outcome ends the load early. That is not an error here, because the report shows it.
             match reached.finished >= target || reached.over {
                 true => Ok(()),
                 false => Err(format!(

@@ -80,6 +80,13 @@ fn clean() -> Audit {
     }
 }
 
+/// The report of a run that has created a cent.
+pub(crate) fn failed_report() -> Report {
+    let mut audit = clean();
+    audit.total_after += 1;
+    report(outcomes(), audit)
+}
+
 fn outcomes() -> Vec<SubmitOutcome> {
     vec![
         SubmitOutcome::Decided(Decision::Commit),

@@ -129,7 +129,7 @@ impl Deployment {
                 .map(str::to_owned)
                 .to_vec(),
         };
-        // Unlike a bank, `unanimo serve` does not exit when its parent dies, so `setpriv` has the kernel kill it then.
+        // Unlike a bank, `unanimo serve` does not exit when its parent dies, so `setpriv` sets SIGKILL as its parent-death signal.
         let options = StartOptions {
             wrapper: ["setpriv", "--pdeathsig", "KILL"].map(str::to_owned).to_vec(),
             environment: Vec::new(),

@@ -88,7 +88,7 @@ async fn execute(
     finish_and_audit(drill, load).await
 }
 
-/// Makes certificates, starts three nodes and two banks, and puts them under load.
+/// Generates certificates, starts three nodes and two banks, and puts them under load.
 async fn form<'a>(
     deployment: &'a mut Deployment,
     (earlier, this): (&Release, &Release),

@@ -20,7 +20,7 @@ impl Drill<'_> {
         Ok(node)
     }
 
-    /// Makes the certificate of a new node.
+    /// Issues a certificate for a new node.
     pub(super) async fn certify(&self, node: u64) -> Result<(), Problem> {
         let (id, folder) = (node.to_string(), self.deployment.certificates());
         let make = ["cert", "node", &id, "--folder", &folder];

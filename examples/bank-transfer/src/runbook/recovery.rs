@@ -17,7 +17,7 @@ use crate::workload::progress::Progress;
 
 /// Logged by a bank that registers with the successor of its lost cluster.
 const SUCCESSOR_LOG_TEXT: &str = "this cluster replaces a lost one";
-/// The seed of the transfers after the first loss.
+/// The seed of the transfers after the first cluster is lost.
 const SEED: u64 = 2;
 
 impl Drill<'_> {

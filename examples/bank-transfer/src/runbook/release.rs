@@ -20,7 +20,7 @@ impl Release {
         for program in [release.unanimo(), release.bank()] {
             if !program.is_file() {
                 let problem =
-                    "is missing: name a folder with the programs of a version, as .ci/release builds them";
+                    "is missing: specify a folder with one version's executables, built by .ci/release";
                 return Err(format!("{} {problem}", program.display()));
             }
         }

@@ -69,7 +69,7 @@ impl Traffic {
         }
     }
 
-    /// Waits until some more transfers have finished.
+    /// Waits until `TRANSFERS` more transfers have finished.
     pub(super) async fn wait_for_transfers(&mut self) -> Result<(), Problem> {
         let mut reached = self.progress.subscribe();
         let target = self.progress.now().finished + TRANSFERS;

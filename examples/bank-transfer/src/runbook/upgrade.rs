@@ -29,10 +29,10 @@ impl Drill<'_> {
         self.settle().await.map(drop)
     }
 
-    /// A rolling restart with the programs of a version. The banks get the addresses of the current nodes.
+    /// Runs a rolling restart with the executables of `release`. The banks get the addresses of the current nodes.
     async fn run_version(&mut self, release: &Release) -> Result<(), Problem> {
         let version = release.version().await.map_err(Problem::Runbook)?;
-        self.print_event(&format!("all processes change to {version}"));
+        self.print_event(&format!("rolling restart with {version}"));
         for bank in BankName::ALL {
             self.stop_bank(bank).await?;
             self.deployment.start_bank(bank, release)?;

@@ -12,8 +12,8 @@ use super::progress::Progress;
 use crate::BankName;
 use crate::banks::bank_request::BankRequest;
 
-/// How far in the future an audit sets its cut, the time from which new transfers wait for the audit. This is about as long as the request
-/// takes to reach the banks.
+/// How far in the future an audit sets its cut, the time from which new transfers wait for the audit. The offset is about the time that the
+/// request takes to reach the banks.
 const CUT_AHEAD: Duration = Duration::from_millis(15);
 
 /// An audit that was submitted.

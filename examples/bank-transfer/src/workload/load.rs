@@ -47,7 +47,7 @@ pub enum SubmitOutcome {
     Decided(Decision),
     /// Refused before it was started.
     Refused(String),
-    /// An indefinite error, usually a timeout: the transaction may have committed or not.
+    /// An indefinite error, usually a timeout: the transaction may or may not have committed.
     Unknown(String),
 }
 

@@ -101,7 +101,10 @@ fn a_commit_lost_in_a_crash_can_be_redone_despite_concurrent_prepares() {
         drop(world.start_commit(1, credit(0, 50)));
         assert_eq!(world.balances(), [50, 0, 0]);
         let promised = world.bank.prepare(tx(2), debit(0, 50).encode()).now_or_never();
-        assert!(promised.is_none(), "money that a crash could undo was held");
+        assert!(
+            promised.is_none(),
+            "the debit must wait until the credit is durable"
+        );
         world = world.crash(seed);
         world.restore(1, credit(0, 50));
         world.commit(1, credit(0, 50));
@@ -121,7 +124,7 @@ fn a_credit_can_be_spent_once_it_is_durable() {
     );
     assert!(
         committing.as_mut().now_or_never().is_some(),
-        "the prepare waited for the disk"
+        "the debit was refused before the credit was durable"
     );
     drop(world.start_commit(3, credit(0, 10)));
     assert_eq!(world.prepare(4, debit(0, 60)), None);
@@ -206,11 +209,11 @@ fn loading_accounts_is_atomic_and_idempotent() {
     let refused = [
         (
             vec![(id("north-000009"), cents(1)), (id(ACCOUNTS[1]), cents(5))],
-            "open already, with 0.00 in it",
+            "already open with balance 0.00",
         ),
         (
             vec![(id("north-000009"), cents(1)), (id("south-000001"), cents(5))],
-            "is kept by bank-south",
+            "belongs to bank-south",
         ),
         (
             vec![(id("north-000009"), cents(1)), (id("north-000009"), cents(5))],

@@ -284,7 +284,7 @@ async fn a_commit_lost_in_a_crash_is_redone_under_the_lock() {
         .await
         .unwrap();
     world.commit(1, debit(0, 30));
-    assert_eq!(world.balances()[0], 70, "the state that the audit has read");
+    assert_eq!(world.balances()[0], 70, "the balance must match the audit's sum");
 }
 
 /// Tests the consistency argument in `src/banks/audit_locks.rs`: the audit reads at one bank after half of a transfer is applied, and waits
@@ -337,4 +337,19 @@ async fn a_check_only_reads() {
         poll_once(&mut start(&world.bank, 6, check(100))),
         Some(Preparation::ReadOnly)
     );
+}
+
+#[test]
+fn a_check_waits_for_a_committed_credit_to_become_durable() {
+    let mut world = World::new([0, 0, 0]);
+    assert_eq!(world.prepare(1, credit(0, 50)), None);
+    drop(world.start_commit(1, credit(0, 50)));
+    let check = BankRequest::Check {
+        account: id("north-000001"),
+        at_least: cents(50),
+    };
+    let mut checking = start(&world.bank, 2, check);
+    assert_eq!(poll_once(&mut checking), None);
+    world.checkpoint();
+    assert_eq!(poll_once(&mut checking), Some(Preparation::ReadOnly));
 }

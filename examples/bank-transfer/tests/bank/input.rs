@@ -114,7 +114,7 @@ fn other_encodings_separators_headers_and_numbers_do_not_matter() {
         CLEAN.replace('\n', "\r"),
         CLEAN.replacen('\n', "\r\n", 1),
         CLEAN.replacen("from,to,amount,key", "FROM, \"To\" ,Amount,KEY", 1),
-        // Additional columns, empty values omitted at the end, and other orders.
+        // Additional and reordered columns, and empty values omitted at the end.
         "key,note,to,amount,from,by\nk1,\"rent, May\",south-000002,1234.50,north-000001,me\n\
          k2,,south-000003,80.00,south-000002\n"
             .to_owned(),
@@ -306,7 +306,7 @@ fn an_unclosed_quote_is_reported_at_the_row_that_opens_it() {
         error.ends_with("has 1 bad row; nothing was started\n  row 2: has a quote that is never closed"),
         "{error}"
     );
-    // The next quote, in an ignored column, closes it. The transfers between them must not be lost.
+    // The next quote, in an ignored column, closes the open one. The transfers between the two quotes must not be lost.
     let noted = "from,to,amount,key,note\nnorth-000001,south-000002,1,k1,\"6\nnorth-000003,south-000002,1,k2,\n\
                  north-000005,south-000002,1,k3,6\"\n";
     assert!(refused(noted).ends_with("row 2: has a quote that is never closed"));

@@ -143,12 +143,12 @@ async fn invalid_calls_are_refused_with_the_reason_and_change_nothing() {
         (
             account("south-000001", 1),
             Code::FailedPrecondition,
-            "is kept by bank-south",
+            "belongs to bank-south",
         ),
         (
             account("north-000001", 6),
             Code::FailedPrecondition,
-            "is open already, with 0.05 in it",
+            "is already open with balance 0.05",
         ),
     ];
     for (bad, code, says) in cases {

@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::io::{BufRead as _, BufReader};
+use std::net::TcpListener;
 use std::path::Path;
 use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
@@ -147,7 +148,7 @@ fn a_run_with_kills_passes_its_audit_and_reports_it_as_json() {
     assert!(report["transfers_per_second"].as_f64().unwrap() > 0.0);
     assert!(
         report["without_leader_ms"].as_f64().unwrap() > 0.0,
-        "the leader was killed, so some time without one is reported: {report}"
+        "the leader was killed, but no leaderless time is reported: {report}"
     );
     assert!(
         stderr(&output).contains("kill -9 of coordinator-")
@@ -159,7 +160,7 @@ fn a_run_with_kills_passes_its_audit_and_reports_it_as_json() {
         log.contains(" INFO "),
         "an empty RUST_LOG silences nothing: {log:?}"
     );
-    assert!(!log.contains('\x1b'), "a file has no colours: {log:?}");
+    assert!(!log.contains('\x1b'), "the log file has colour codes: {log:?}");
 }
 
 #[test]
@@ -178,14 +179,17 @@ fn without_faults_no_process_is_killed_and_the_banks_report_times_in_doubt() {
         (&Value::from(0), &Value::from(0))
     );
     assert_eq!(report["without_leader_ms"], 0.0);
-    assert_eq!(report["in_doubt_ms"]["count"], 0, "no leader died: {report}");
+    assert_eq!(
+        report["in_doubt_ms"]["count"], 0,
+        "branches are counted as in doubt at a leader kill, but no leader was killed: {report}"
+    );
     assert!(
         report["in_doubt_all_ms"]["p50"].as_f64().unwrap() > 0.0,
-        "every branch is in doubt for some time: {report}"
+        "the median time in doubt is zero: {report}"
     );
     assert!(
         !stderr(&output).contains("kept in"),
-        "the data of a run that passed is removed: {}",
+        "the run passed, but its data was kept: {}",
         stderr(&output)
     );
 }
@@ -220,8 +224,8 @@ fn a_file_is_run_and_aborts_are_reported_by_reason() {
         "aborted                  3\n",
         "  insufficient funds       1\n",
         "  unknown account          2\n",
-        "leader killed            not once\n",
-        "bank killed              not once\n",
+        "leader killed            never\n",
+        "bank killed              never\n",
         "total before             2000000.00\n",
         "total after              2000000.00\n",
         "The audit holds",
@@ -254,7 +258,7 @@ fn a_file_with_bad_rows_is_refused_before_anything_is_started() {
     ] {
         assert!(errors.contains(says), "{errors}\nhas no\n{says}");
     }
-    assert!(!data.exists(), "nothing was started");
+    assert!(!data.exists(), "the data folder was created despite bad rows");
 }
 
 #[test]
@@ -280,6 +284,26 @@ fn a_data_folder_that_is_not_empty_is_refused() {
         stderr(&output)
     );
     assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 1);
+}
+
+#[test]
+fn a_metrics_port_in_use_is_reported_with_its_flag() {
+    let folder = TempDir::new().unwrap();
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let taken = listener.local_addr().unwrap().to_string();
+    let mut bank = program()
+        .args(["bank", "--name", "north", "--listen", &taken, "--metrics", &taken])
+        .args(["--data", folder.path().to_str().unwrap()])
+        .stdin(Stdio::piped())
+        .stderr(Stdio::piped())
+        .spawn()
+        .unwrap();
+    // A bank exits when its standard input is closed.
+    let _input = bank.stdin.take();
+    let output = bank.wait_with_output().unwrap();
+    let error = stderr(&output);
+    assert_eq!(output.status.code(), Some(1), "{error}");
+    assert!(error.contains(&format!("{taken} (--metrics)")), "{error}");
 }
 
 #[test]

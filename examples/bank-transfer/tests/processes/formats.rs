@@ -116,7 +116,7 @@ async fn assert_opens_without_loss(format: u32) {
             .await
             .unwrap()
     };
-    // Committed transfers persist before and after the upgrade of the cluster's format level.
+    // A retry of the committed transfer is deduplicated, both before and after the upgrade of the cluster's format level.
     for _ in 0..2 {
         let (transaction, decision) = pay(&key).await;
         assert_eq!(

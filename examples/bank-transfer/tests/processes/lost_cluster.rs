@@ -173,7 +173,7 @@ async fn a_paid_invoice_is_not_paid_again_after_the_cluster_has_lost_its_data() 
     };
     let (_, rest) = message
         .split_once("accept-participants --identity ")
-        .expect("the remedy is named");
+        .expect("the error does not name the accept-participants command");
     let lost: ClusterIdentity = rest[..32].parse().unwrap();
 
     // A client with the identity of the old cluster is refused, too.
@@ -189,7 +189,7 @@ async fn a_paid_invoice_is_not_paid_again_after_the_cluster_has_lost_its_data() 
         assert!(is_wrong_cluster, "{refused}");
     };
     assert_refused(client).await;
-    assert_eq!(payments(&bank), 1, "nothing is paid again");
+    assert_eq!(payments(&bank), 1, "the invoice must be paid exactly once");
 
     // The data is lost permanently, and an operator confirms it.
     let operator = Operator::of(&address).unwrap();
@@ -205,7 +205,7 @@ async fn a_paid_invoice_is_not_paid_again_after_the_cluster_has_lost_its_data() 
     let (_, decision) = pay(&client, "invoice 4712").await.unwrap();
     assert_eq!(decision, Decision::Commit);
     until_paid(&bank, 3).await;
-    // The identity also applies if the client's stream is open already.
+    // The cluster checks the identity even if the client's stream is already open.
     assert_refused(client).await;
     service.stop().await;
     coordinator.stop().await;

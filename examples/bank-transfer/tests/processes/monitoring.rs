@@ -296,7 +296,7 @@ async fn alerts_fire_for_each_fault_and_are_silent_without_one() {
         processes.start("node-1").unwrap();
         processes.start("south").unwrap();
     };
-    // The northern bank is prepared and waits, because the southern one does not vote before it runs again.
+    // The northern bank is prepared and waits, because the southern one cannot vote until it is restarted.
     tokio::join!(transfers(&client, 1), recovered);
     until_silent(&prometheus).await;
     processes.kill_together(&NODES).unwrap();

@@ -53,7 +53,7 @@ fn some_branches_are_in_doubt_when_leaders_die() -> bool {
         ["in_doubt_ms", "in_doubt_all_ms"].map(|key| report[key]["count"].as_u64().unwrap());
     assert!(
         at_deaths < all,
-        "no branch was in doubt while a leader ran: {report}"
+        "every branch is counted as in doubt at a leader kill: {report}"
     );
     at_deaths > 0
 }

@@ -49,7 +49,7 @@ fn a_cluster_moves_from_plain_text_to_tls() {
 fn the_certificate_authority_is_replaced() {
     let steps = [
         "every process trusts the new authority, too",
-        "every process has a certificate of the new authority",
+        "every process has a certificate from the new authority",
         "no process trusts the former authority",
     ];
     change("authority", &steps);

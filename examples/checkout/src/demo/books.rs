@@ -111,7 +111,7 @@ pub(super) async fn read(deployment: &mut Deployment) -> Result<Books, BoxError>
 
 async fn number(database: &impl Database, query: &'static str) -> Result<i64, BoxError> {
     let rows = database.connect().await?.query(query, &[]).await?;
-    Ok(rows.first().ok_or("the query has no row")?.integer(0))
+    Ok(rows.first().ok_or("the query returned no rows")?.integer(0))
 }
 
 async fn count(database: &impl Database, query: &'static str) -> Result<Vec<(String, i64)>, BoxError> {

@@ -35,7 +35,7 @@ pub struct Deployment {
     processes: Processes<Process>,
     executable: PathBuf,
     ports: PortBlock,
-    /// Whether the shop uses the layer for idempotency keys.
+    /// Whether the shop uses the idempotency layer.
     with_keys: bool,
     postgres: PostgresServer,
     mariadb: MariaDbServer,
@@ -113,8 +113,8 @@ impl Deployment {
         self.mariadb.url("main")
     }
 
-    /// Kills a process with SIGKILL, and restarts it. First waits until all other processes have started, because a service that starts
-    /// while its database is down exits.
+    /// Kills a process with SIGKILL, and restarts it. First waits until all other processes have started, because a service exits if its
+    /// database is down during its startup.
     pub async fn restart(&mut self, process: Process) -> Result<(), BoxError> {
         let addresses: Vec<_> = Process::value_variants()
             .iter()
@@ -123,7 +123,7 @@ impl Deployment {
         let have_started = async || -> Result<(), String> {
             for (process, address) in &addresses {
                 let connected = TcpStream::connect(address).await;
-                connected.map_err(|error| format!("{process} does not listen: {error}"))?;
+                connected.map_err(|error| format!("{process} is not listening: {error}"))?;
             }
             Ok(())
         };
@@ -143,7 +143,7 @@ impl Deployment {
         })
     }
 
-    /// Restarts the shop without the layer for idempotency keys.
+    /// Restarts the shop without the idempotency layer.
     pub async fn remove_keys(&mut self) -> Result<(), BoxError> {
         self.with_keys = false;
         for process in Process::SHOPS {
@@ -157,7 +157,7 @@ impl Deployment {
 
     /// Waits until the shop takes orders.
     pub async fn wait_until_open(&mut self) -> Result<(), BoxError> {
-        // This order is always refused: by the cluster until it knows all services, and then by the payment service.
+        // This order is always refused: by the cluster until all services have registered, and then by the payment service.
         let order = json!({ "customer": "the owner", "item": "table", "quantity": 10 });
         let (http, shops) = (HttpClient::default(), self.shops());
         let refused = async || {

@@ -12,7 +12,7 @@ const MAX_VIOLATIONS_SHOWN: usize = 5;
 /// The results of the same clicks and kills, with and without idempotency keys. Its JSON has the same fields.
 #[derive(Clone, Debug, Serialize)]
 pub struct Report {
-    /// The run with the layer for idempotency keys.
+    /// The run with the idempotency layer.
     pub with_keys: RunResult,
     /// The run without the layer.
     pub without_keys: RunResult,

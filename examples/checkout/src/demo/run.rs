@@ -25,7 +25,7 @@ pub struct Plan {
     pub kill: Vec<Process>,
 }
 
-/// Runs the plan with the layer for idempotency keys, and then without it.
+/// Runs the plan with the idempotency layer, and then without it.
 pub async fn run(deployment: &mut Deployment, plan: &Plan) -> Result<Report, BoxError> {
     let with_keys = run_and_audit(deployment, plan, "ann").await?;
     deployment.remove_keys().await?;

@@ -105,7 +105,7 @@ async fn a_click_or_reload_after_the_answer_places_no_second_order() {
     }
 }
 
-/// A proxy does not know whether an earlier attempt has placed the order.
+/// A proxy's refusal is not a definite failure, because an earlier attempt may have placed the order.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_order_that_a_proxy_refuses_is_retried_with_its_key() {
     let shop = Arc::new(Shop {

@@ -14,7 +14,7 @@ pub struct Report {
     pub placed: usize,
     /// Orders that were refused, by reason.
     pub refused: BTreeMap<String, usize>,
-    /// The errors of orders without an answer, which may be placed or not.
+    /// The errors of orders without an answer, which may or may not have been placed.
     pub unanswered: Vec<String>,
     /// Duration of the run, in seconds.
     pub seconds: f64,

@@ -23,7 +23,7 @@ pub enum InputError {
         /// Why reading the file failed.
         source: std::io::Error,
     },
-    /// The file is a spreadsheet's native format.
+    /// The file is in a spreadsheet's native format.
     #[error("input file {file} is a workbook, such as .xlsx; save the sheet with the transfers as CSV")]
     Workbook {
         /// The input file's name, for the message.
@@ -38,7 +38,7 @@ pub enum InputError {
     BadHeader {
         /// The input file's name, for the message.
         file: String,
-        /// The row that resembles a header most.
+        /// The row that most resembles a header.
         row: u64,
         /// Its content, shortened.
         found: String,

@@ -122,7 +122,7 @@ impl World {
         let first_poll = committing.as_mut().now_or_never();
         assert!(
             first_poll.is_none(),
-            "a commit is not acknowledged before it is on disk: {first_poll:?}"
+            "the commit returned before its checkpoint: {first_poll:?}"
         );
         committing
     }
