@@ -1,5 +1,4 @@
-//! Coverage counters: situations and faults that a large set of runs has to contain. A counter at zero shows that the runs are
-//! too weak.
+//! Coverage counters: situations and faults that a large set of runs has to contain. A counter at zero shows a gap in the runs' coverage.
 
 use std::collections::BTreeMap;
 use std::marker::PhantomData;

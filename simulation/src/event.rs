@@ -117,7 +117,7 @@ pub(crate) enum Event<'a> {
         entry: &'a Entry,
         /// Whether this node is the first to apply the entry.
         first: bool,
-        /// Whether the entry is on enough disks that it cannot be lost.
+        /// Whether the entry is durable on a quorum. Checked only if `first`; otherwise true.
         safe: bool,
         applied: Option<&'a CommandResult>,
         /// The transaction's decision record before this entry was applied.
@@ -198,7 +198,7 @@ pub(crate) enum Event<'a> {
         transaction: TransactionId,
         what: ResourceCall,
         result: String,
-        /// For a commit: whether it was applied before, and whether the account changed.
+        /// Whether the call is a commit that was applied before. `changed` is whether the commit has changed the account.
         repeated: bool,
         changed: bool,
         balance: i64,

@@ -16,7 +16,6 @@ use crate::schedule::{MS, Move, RequestKind, Time, Work};
 use crate::state::{Initiator, Stage};
 use crate::world::{Timer, World};
 
-const MAX_BACKOFF: Time = 500 * MS;
 /// Timeout of the last retry, which an initiator without an outcome makes after the faults have stopped.
 const LAST_TIMEOUT: Time = 60_000 * MS;
 
@@ -309,8 +308,7 @@ impl World {
             initiator.node = (initiator.node + 1) % self.coordinators.len() as u8;
         }
         let initiator = &mut self.initiators[node_index];
-        let backoff = initiator.backoff;
-        initiator.backoff = (backoff * 2).min(MAX_BACKOFF);
+        let backoff = initiator.backoff.next_delay().as_micros() as Time;
         if self.now + backoff >= initiator.deadline {
             return self.conclude_own(node_index, conclusion);
         }
@@ -392,7 +390,7 @@ impl World {
         self.call_again(self.initiators.len() - 1, timeout);
     }
 
-    /// Retries a call without an outcome.
+    /// Retries the call if it ended without an outcome.
     pub(crate) fn retry_call(&mut self, node_index: usize) {
         if self.initiators[node_index].lacks_outcome() {
             self.call_again(node_index, LAST_TIMEOUT);
@@ -416,7 +414,7 @@ impl World {
         initiator.since = self.now;
         initiator.earlier = EarlierCall::SameId;
         initiator.may_have_started = false;
-        initiator.backoff = Initiator::INITIAL_BACKOFF;
+        initiator.backoff.reset();
         initiator.deadline = self.now + timeout;
         self.attempt(node_index);
     }

@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use clap::{Parser, Subcommand};
 use unanimo_simulation::{MutantsArguments, SimulateArguments};
 
-/// A run makes millions of short-lived allocations.
+/// Uses mimalloc, because a run makes millions of short-lived allocations.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

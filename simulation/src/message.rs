@@ -29,7 +29,7 @@ pub(crate) struct Envelope {
     pub(crate) message: Message,
 }
 
-/// A request of an initiator or a participant to a coordinator.
+/// A request from an initiator or a participant to a coordinator.
 #[derive(Clone, Debug)]
 pub(crate) enum CoordinatorRequest {
     Submit {
@@ -70,7 +70,7 @@ impl CoordinatorRequest {
 pub(crate) enum CoordinatorReply {
     Decided(TransactionId, Decision),
     Begun(Timestamp),
-    /// Only for a query of the outcome.
+    /// Sent only in reply to an `Outcome` query.
     Undecided,
     /// Whether the cluster accepted the registration; false if it has seen a newer state of the participant's journal.
     Registered(bool),
@@ -139,7 +139,7 @@ pub(crate) enum InquiryAnswer {
 
 #[derive(Clone, Debug)]
 pub(crate) enum Reply {
-    /// None if the participant cannot take part at present, and has changed nothing.
+    /// None if the participant refused the Join before it reached a branch, so nothing has changed.
     Joined(Option<(Generation, JoinAnswer)>),
     Voted(Vote, Option<Witness>),
     /// The acknowledgement of a Commit carries the end position of the journal.

@@ -18,7 +18,7 @@ impl Names {
         self.ids.insert(number, id);
     }
 
-    /// Records a request of this transaction id. One id may have several different requests.
+    /// Records a request under this transaction id. One id may have several different requests.
     pub(crate) fn learn_request(&mut self, id: TransactionId, hash: RequestHash) {
         let known = self.requests.entry(id).or_default();
         if !known.contains(&hash) {

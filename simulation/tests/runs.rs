@@ -119,13 +119,13 @@ fn a_failure_is_shrunk_to_a_reproducing_script() {
     let output = program(&["--script", large, "--shrink", "--save", small]);
     assert!(!output.status.success());
     let saved = std::fs::read_to_string(small).unwrap();
-    assert_eq!(saved, stdout(&output), "the saved script equals the output");
+    assert_eq!(saved, stdout(&output), "the saved script differs from the output");
     let count = |word: &str| saved.lines().filter(|line| line.starts_with(word)).count();
     assert_eq!(count("work"), 1, "{saved}");
     assert!(count("fault") + count("fate") <= 1, "{saved}");
     let (broken, transcript) = replay(&saved).unwrap();
     assert_eq!(broken.unwrap().invariant, "progress");
-    assert!(saved.ends_with(&transcript), "the script repeats its transcript");
+    assert!(saved.ends_with(&transcript), "the replayed transcript differs");
     std::fs::remove_dir_all(folder).unwrap();
 }
 
@@ -193,7 +193,7 @@ fn a_passing_run_is_saved_as_printed() {
     assert_eq!(saved, stdout(&output));
     let (broken, transcript) = replay(&saved).unwrap();
     assert_eq!(broken, None);
-    assert!(saved.ends_with(&transcript), "the script repeats its transcript");
+    assert!(saved.ends_with(&transcript), "the replayed transcript differs");
 }
 
 #[test]
@@ -264,7 +264,7 @@ fn scripts_find_the_bugs_that_they_are_named_after() {
     for path in planted {
         let name = named(&path);
         let output = program(&["--mutant", &name, "--script", path.to_str().unwrap()]);
-        assert!(!output.status.success(), "{name} is not found");
-        assert!(stdout(&output).contains("is broken"), "{name} is not found");
+        assert!(!output.status.success(), "mutant {name} survived");
+        assert!(stdout(&output).contains("is broken"), "mutant {name} survived");
     }
 }

@@ -61,7 +61,7 @@ impl World {
 
     /// Resumes decisions that members have yet to acknowledge: those of earlier leaders, and those whose delivery was parked.
     pub(super) fn sweep(&mut self, node_index: usize, term: u64) {
-        let mut pause = SWEEP_INTERVAL;
+        let mut delay = SWEEP_INTERVAL;
         let records = self.coordinators[node_index].replica.table.records().iter();
         let open = records.filter(|(_, record)| !record.is_ended());
         let open: Vec<_> = open.map(|(id, record)| (*id, record.clone())).collect();
@@ -71,13 +71,13 @@ impl World {
                 return;
             }
             if driver.completing() >= self.knobs.completing {
-                pause = CHECK_INTERVAL;
+                delay = CHECK_INTERVAL;
                 break;
             }
             self.resume(node_index, id, record);
         }
         if self.coordinators[node_index].driver.ready == Some(term) {
-            self.wait(Node::Coordinator(node_index as u8), pause, Timer::Sweep { term });
+            self.wait(Node::Coordinator(node_index as u8), delay, Timer::Sweep { term });
         }
     }
 }

@@ -16,7 +16,7 @@ use crate::world::World;
 
 pub(super) enum RequestStep {
     Answer(CoordinatorReply),
-    /// Considers the request again after a read barrier.
+    /// Re-evaluates the request after a read barrier.
     ReadBarrier,
     /// Answers when the active transaction is decided. `RequestHash::NONE` matches whichever request is active under the id.
     Join(TransactionId, RequestHash),

@@ -184,7 +184,7 @@ impl World {
                     continue;
                 }
                 TransactionEffect::Decide(proposal) => {
-                    // The decision does not depend on the missing votes.
+                    // Cancels the pending Prepare calls, because the decision does not depend on their votes.
                     found.calls.clear();
                     let then = Some(Continuation::Run(run));
                     self.propose(node_index, Some(Command::Decide(proposal)), then);
@@ -318,7 +318,6 @@ impl World {
         }
     }
 
-    /// A member has replied to a call.
     pub(super) fn handle_member_reply(
         &mut self,
         node_index: usize,
@@ -358,12 +357,12 @@ impl World {
             }
             // A vote that does not count, or a refusal: the call is retried with backoff.
             (Reply::Voted(..) | Reply::Refused { .. }, Some(call)) => {
-                let pause = (INITIAL_BACKOFF_MS << call.attempts.min(10)).min(self.knobs.pause_max_ms);
-                call.due = call.due.min(self.now + pause * MS);
+                let delay = (INITIAL_BACKOFF_MS << call.attempts.min(10)).min(self.knobs.pause_max_ms);
+                call.due = call.due.min(self.now + delay * MS);
                 let run = (id, run.number);
                 return self.wait(
                     Node::Coordinator(node_index as u8),
-                    pause * MS,
+                    delay * MS,
                     Timer::Retry { run },
                 );
             }

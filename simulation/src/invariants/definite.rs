@@ -14,7 +14,7 @@ use crate::message::{CoordinatorReply, CoordinatorRequest, Message, RefusalReaso
 use crate::node::Node;
 use crate::schedule::Time;
 
-/// An initiator's knowledge about its request.
+/// What an initiator knows about its request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum RequestState {
     /// The request may have been started, or may still be.
@@ -48,7 +48,7 @@ struct SubmittedRequest {
 #[derive(Debug, Default)]
 pub(super) struct DefiniteAnswers {
     submitted: BTreeMap<Node, SubmittedRequest>,
-    /// The watermark of each coordinator, as applied since its start.
+    /// The last watermark that each coordinator has applied since it started.
     closed: BTreeMap<Node, TransactionId>,
     /// The calls that have arrived.
     arrived: BTreeSet<u64>,
@@ -161,7 +161,7 @@ impl DefiniteAnswers {
             was_closed: false,
         });
         submission.last_attempt_at = now;
-        // A new call, after a call that started nothing.
+        // The previous call started nothing, but this new call may start the request.
         if !submission.state.may_have_started() {
             submission.state = RequestState::Open;
         }

@@ -1,4 +1,4 @@
-//! R4: a No that was received is final, whatever the same member voted before.
+//! R4: once the leader has received a No, that vote is final, whatever the same member voted before.
 
 use std::collections::BTreeSet;
 

@@ -52,12 +52,12 @@ pub(crate) struct History {
     copies: BTreeSet<Node>,
     /// The members of each request, from its Prepare messages.
     pub(crate) members: BTreeMap<(TransactionId, RequestHash), Members>,
-    /// The terms of the coordinators that lead.
+    /// The term of each leader that is ready.
     terms: BTreeMap<Node, u64>,
     /// The term in which each transaction last had a voting phase.
     ran_in: BTreeMap<TransactionId, u64>,
     adopted: BTreeSet<TransactionId>,
-    /// The branches that have aborted since the last crash of their participants.
+    /// The branches that have aborted since their participant last crashed.
     aborted: BTreeSet<(u8, TransactionId)>,
     /// The balance change that each request asks of each member.
     pub(crate) requested_changes: BTreeMap<(TransactionId, RequestHash), BTreeMap<u8, i64>>,

@@ -14,7 +14,7 @@ use crate::schedule::Time;
 #[derive(Debug, Default)]
 pub(super) struct RegisteredMembers {
     registered: BTreeSet<ParticipantId>,
-    /// Calls with a participant that had not registered when they were sent.
+    /// Calls that were sent before all of their members had registered.
     early: BTreeSet<u64>,
 }
 

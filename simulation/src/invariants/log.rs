@@ -1,5 +1,5 @@
 //! Checks that the model of the log keeps the Raft guarantees on which the protocol relies: one leader in each term, a new leader has
-//! all committed entries, all replicas apply the same entries, and committed ones are on the disks of a quorum.
+//! all committed entries, all replicas apply the same entries, and committed entries are on the disks of a quorum.
 
 use std::collections::BTreeMap;
 
@@ -59,7 +59,7 @@ impl Log {
         assert_eq!(
             index as usize,
             self.committed.len() + 1,
-            "entries are applied in order"
+            "entry applied out of order"
         );
         self.committed.push(address);
         if safe {

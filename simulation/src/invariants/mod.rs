@@ -37,11 +37,11 @@ trait Invariant {
     /// The name, with the number of the rule in `docs/protocol.md` if there is one.
     const NAME: &'static str;
 
-    /// Checks one event; `history` includes it already.
+    /// Checks one event; `history` already includes it.
     fn observe(&mut self, history: &History, event: &Event<'_>, now: Time) -> Verdict;
 }
 
-/// Lists the invariants.
+/// Defines `Invariants` and `NAMES` from one list.
 macro_rules! invariants {
     ($($field:ident: $type:ty,)*) => {
         /// All invariants.

@@ -1,5 +1,5 @@
-//! R3: a Yes has a durable Prepared record with all members, its hold is restored before any traffic, and only the decision
-//! releases it.
+//! R3: a branch votes Yes only with a durable Prepared record that names all members. Recovery restores the branch's hold before the
+//! participant serves traffic, and only the decision releases the hold.
 
 use unanimo_core::{BranchPhase, Vote};
 

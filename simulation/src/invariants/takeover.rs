@@ -1,7 +1,7 @@
 //! R6: a leader's failure aborts no fully prepared transaction. Every abort has a cause: a member's No, the initiator's
-//! request, or an expired voting deadline. A deadline justifies an abort if the voting phase had its full time, the leader kept calling the
-//! missing members until the end, and each missing vote is excused (see `missing_votes.rs`). It does not justify one if a member received the
-//! call and could have answered, or if the leader ignored a vote that arrived.
+//! request, or an expired voting deadline. A deadline justifies an abort if the whole voting timeout has elapsed, the leader kept calling
+//! the missing members until the end, and each missing vote is excused (see `missing_votes.rs`). It does not justify one if a member
+//! received the call and could have answered, or if the leader ignored a vote that arrived.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,12 +22,12 @@ use crate::schedule::Time;
 struct VotingRun {
     request_hash: RequestHash,
     since: Time,
-    /// Whether the coordinator collects votes.
+    /// Whether the coordinator is still collecting votes.
     collects: bool,
     /// The time of the last call to each member. Members that have to vote again are called again.
     asked: BTreeMap<u8, Time>,
     counted: BTreeSet<u8>,
-    /// Members whose vote arrived and should have counted.
+    /// Members whose vote arrived and has to count, whether or not the leader has counted it.
     ignored: BTreeSet<u8>,
 }
 
@@ -173,7 +173,10 @@ impl Invariant for Takeover {
                     Decision::Abort(AbortReason::Presumed) => false,
                 };
                 if !caused {
-                    return Err(format!("no event explains {}", record.decision));
+                    return Err(format!(
+                        "abort recorded without a valid cause: {}",
+                        record.decision
+                    ));
                 }
             }
             _ => {}
@@ -207,7 +210,7 @@ impl Takeover {
 }
 
 impl VotingRun {
-    /// The members whose last call is recent enough, and that are excused.
+    /// The members that the leader has called within the last retry interval (`attempt`), and whose missing votes are excused.
     fn excused(
         &self,
         (node, id): (Node, TransactionId),
@@ -226,7 +229,7 @@ impl VotingRun {
 }
 
 impl ExpiredDeadline {
-    /// Whether the voting phase had its full time, and all these members are excused.
+    /// Whether the whole voting timeout has elapsed, and all `missing` members are excused.
     fn justifies_abort(&self, missing: &Members) -> bool {
         let excused = |member| self.excused.contains(&(participant_index(member) as u8));
         self.voting_timeout_elapsed && !missing.is_empty() && missing.iter().all(excused)

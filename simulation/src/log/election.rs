@@ -22,7 +22,7 @@ impl World {
             .map(Self::node)
     }
 
-    /// Randomised election timeout per term and incarnation, so that split votes do not repeat.
+    /// The election timeout, randomised per term and incarnation so that split votes do not repeat.
     fn election_timeout(&self, node_index: usize) -> Time {
         let (incarnation, _) = self.incarnation(Self::node(node_index));
         let min_timeout = self.knobs.election_ms * MS;

@@ -18,7 +18,7 @@ use crate::world::{Timer, World};
 const MAX_BATCH_ENTRIES: usize = 64;
 
 impl World {
-    /// Appends a command to the leader's log, replicates it, and continues with the result. Does nothing on other nodes.
+    /// Appends a command to the leader's log, replicates it, and passes the result to `then`. Does nothing unless the node is the leader.
     pub(crate) fn propose(
         &mut self,
         node_index: usize,
@@ -62,7 +62,7 @@ impl World {
             return;
         }
         if let Some(then) = leading.waiting.remove(&index) {
-            // Steps of cluster time are so frequent that they would hide a lack of other timeouts.
+            // The coverage counter skips Advance proposals: they are so frequent that it would rise even if no other proposal timed out.
             if !matches!(then, Continuation::Advance { .. }) {
                 leading.timed_out.insert(index);
                 self.observer.sometimes(Sometimes::ProposalTimedOut);
@@ -180,7 +180,7 @@ impl World {
         );
     }
 
-    /// Continues with `then` after this node has confirmed that it still leads.
+    /// Starts a read barrier: continues with `then` after a quorum has confirmed that this node is still the leader.
     pub(crate) fn barrier(&mut self, node_index: usize, then: Continuation) {
         let replica = &mut self.coordinators[node_index].replica;
         let commit = replica.commit;

@@ -23,8 +23,8 @@ impl World {
             };
             self.write(node_index, record, true);
         }
-        let pause = self.knobs.forget_pause_ms * MS;
-        self.wait(Node::Participant(node_index as u8), pause, Timer::Forget);
+        let delay = self.knobs.forget_pause_ms * MS;
+        self.wait(Node::Participant(node_index as u8), delay, Timer::Forget);
     }
 
     pub(super) fn forget_closed(&mut self, node_index: usize, closed: DurableWatermark) {

@@ -36,7 +36,7 @@ impl World {
                 CoordinatorReply::Registered(is_newest) => {
                     self.handle_registration_reply(node_index, is_newest)
                 }
-                // Registrations and inquiries are retried anyway.
+                // Ignores refusals and stale replies, because timers retry registrations and inquiries.
                 _ => {}
             },
             message => self.receive_input(node_index, sender, message),

@@ -1,4 +1,4 @@
-//! Mutation testing: measures the simulator by the planted bugs that it finds.
+//! Mutation testing: measures how many planted bugs the simulator detects.
 
 use std::error::Error;
 
@@ -138,7 +138,7 @@ mod tests {
         assert_eq!(
             panic_in("thread 'main' panicked at main.rs:1:1:"),
             None,
-            "in no run"
+            "a panic outside a run must not count"
         );
     }
 }

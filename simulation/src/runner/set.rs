@@ -16,7 +16,7 @@ use crate::schedule::draw;
 /// Minimum number of runs for which a counter at zero is an error.
 const MIN_RUNS_FOR_COVERAGE: u64 = 1000;
 
-/// The sum of many runs.
+/// The aggregated results of many runs.
 #[derive(Debug, Default)]
 pub struct Report {
     /// Number of runs.
@@ -90,7 +90,7 @@ impl Report {
         self.seeds > 0 && self.violations.is_empty() && self.missing().is_empty()
     }
 
-    /// The report as one line.
+    /// The report as one line of JSON.
     pub fn to_json(&self) -> String {
         let violation = |(seed, broken): &(u64, BrokenInvariant)| {
             json!({

@@ -2,14 +2,16 @@
 //! shorter run, and default knobs, and keeps each change after which the same rule is still violated.
 //!
 //! Removing a part changes nothing else, because each draw of a run depends only on its purpose
-//! ([`Rng`](crate::rng::Rng)). The fates of messages are recorded first, so that they can be removed like other parts.
+//! ([`Rng`](crate::rng::Rng)). The fates of messages are recorded first, so that they can be removed like other parts. The exception
+//! is removing a work: later initiators are renumbered, and keep their faults and fates but draw other latencies.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use crate::node::Node;
 use crate::observer::BrokenInvariant;
 use crate::run::{Outcome, TranscriptFormat, run};
-use crate::schedule::{Fates, Knobs, Schedule};
+use crate::schedule::{Fates, FaultKind, Knobs, Schedule};
 
 /// Maximum number of runs. The result is small enough to read by then.
 const MAX_RUNS: u32 = 4_000;
@@ -101,7 +103,9 @@ impl Shrinker {
     fn shorten(&mut self) {
         let end_ms = self.broken.at_us / 1000 + 1;
         let mut candidate = self.schedule.clone();
-        candidate.works.retain(|work| work.at_ms <= end_ms);
+        while let Some(index) = candidate.works.iter().rposition(|work| work.at_ms > end_ms) {
+            remove_initiators(&mut candidate, index, index + 1);
+        }
         candidate.faults.retain(|fault| fault.at_ms <= end_ms);
         if candidate != self.schedule {
             self.accept_if_failing(candidate);
@@ -123,9 +127,7 @@ impl Shrinker {
 
     fn remove_works(&mut self) {
         let count = self.schedule.works.len();
-        self.remove_ranges(count, |schedule, from, to| {
-            schedule.works.drain(from..to);
-        });
+        self.remove_ranges(count, remove_initiators);
     }
 
     fn remove_fates(&mut self) {
@@ -174,5 +176,61 @@ impl Shrinker {
                 self.accept_if_failing(candidate);
             }
         }
+    }
+}
+
+/// Removes a range of works with the faults and fates of their initiators, and renumbers the later initiators.
+fn remove_initiators(schedule: &mut Schedule, start: usize, end: usize) {
+    schedule.works.drain(start..end);
+    // Returns whether the node remains.
+    let renumber = |node: &mut Node| match node {
+        Node::Initiator(index) if usize::from(*index) >= end => {
+            *index -= (end - start) as u16;
+            true
+        }
+        Node::Initiator(index) => usize::from(*index) < start,
+        Node::Coordinator(_) | Node::Participant(_) => true,
+    };
+    schedule.faults.retain_mut(|fault| match &mut fault.fault_kind {
+        FaultKind::CrashAll { .. } => true,
+        FaultKind::Cut { from, to, .. } => renumber(from) && renumber(to),
+        FaultKind::Crash { node, .. }
+        | FaultKind::FailSync { node, .. }
+        | FaultKind::Isolate { node, .. }
+        | FaultKind::Slow { node, .. }
+        | FaultKind::Replay { node, .. }
+        | FaultKind::Jump { node, .. }
+        | FaultKind::Copy { node }
+        | FaultKind::FallBack { node, .. }
+        | FaultKind::Restart { node, .. }
+        | FaultKind::Elect { node } => renumber(node),
+    });
+    if let Fates::Listed(fates) = &mut schedule.fates {
+        for (mut key, fate) in std::mem::take(fates) {
+            if renumber(&mut key.from) && renumber(&mut key.to) {
+                fates.insert(key, fate);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn faults_and_fates_follow_their_initiators_when_works_are_removed() {
+        let script = |initiator: u32, transaction: u32| {
+            format!(
+                "work 1000 t{transaction} c1 3000 ask
+                 fault 900 cut i{initiator} c1 for={transaction}
+                 fault 900 isolate i{initiator} for={transaction}
+                 fate c1 i{initiator} Answered t{transaction} 0 lost\n"
+            )
+        };
+        let parse = |parts: &[String]| Schedule::from_text(&parts.concat()).unwrap();
+        let mut schedule = parse(&[script(1, 1), script(2, 2), script(3, 3), script(4, 4)]);
+        remove_initiators(&mut schedule, 1, 3);
+        assert_eq!(schedule, parse(&[script(1, 1), script(2, 4)]));
     }
 }

@@ -81,7 +81,7 @@ fn draw_works(seed: u64, knobs: &Knobs) -> Vec<Work> {
     let transactions = workload_rng.between(25, 130);
     let keys = workload_rng.permille(500);
     let interactive = *workload_rng.pick(&[0, 150, 500]);
-    // High load finds races; low load finds errors of single transactions.
+    // High load finds races; low load finds bugs within a single transaction.
     let is_bursty = workload_rng.permille(300);
     let mut works = Vec::new();
     for number in 1..=transactions {
@@ -168,7 +168,8 @@ fn draw_transaction(
             false => at_ms.saturating_sub(apart),
         };
         let moves = match rng.permille(500) {
-            // Without TLS the cluster can tell clients apart only by their requests, so this one uses an amount that is never drawn.
+            // Without TLS the cluster can tell clients apart only by their requests, so the other client uses an amount that is never
+            // drawn.
             _ if certified_permille < 1_000 => vec![(0, Move::By(-9)), (1, Move::By(9))],
             true => moves.clone(),
             false => draw_moves(knobs.participants, &mut rng),

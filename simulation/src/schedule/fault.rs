@@ -22,7 +22,7 @@ pub(crate) enum FaultKind {
     },
     /// All nodes lose power simultaneously.
     CrashAll { down_ms: u64 },
-    /// The next sync of the node fails: it stops, and is restarted later.
+    /// The node's next sync fails: the node stops, and is restarted later.
     FailSync { node: Node, down_ms: u64 },
     /// Messages from one node to the other are lost; the opposite direction works.
     Cut { from: Node, to: Node, for_ms: u64 },

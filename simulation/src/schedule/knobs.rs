@@ -88,13 +88,13 @@ knobs! {
     hold_max_ms = 0;
     /// Clock drift, in parts per million.
     drift_ppm = 0;
-    /// Of a thousand transactions: how many have an id from a wrong clock.
+    /// Of a thousand transactions: how many have an id from a skewed clock.
     skew = 0;
     /// Whether the clocks are corrected when the faults stop.
     clocks_put_right = 1;
     /// Timeout of a leader's proposal. After a timeout the leader does not know whether the proposal will be applied.
     propose_timeout_ms = 5_000;
-    /// Whether several processes share a participant's journal: after a crash another one continues in the same generation.
+    /// Whether several processes share a participant's journal: after a crash another process continues in the same generation.
     shared_journal = 0;
     /// Of a thousand first calls: how many the application retries after a restart that lost the result.
     lost_results = 0;

@@ -28,6 +28,6 @@ pub(crate) struct Schedule {
     pub(crate) knobs: Knobs,
     pub(crate) works: Vec<Work>,
     pub(crate) faults: Vec<Fault>,
-    /// The fates of messages.
+    /// Which messages are lost, duplicated, replayed or delayed.
     pub(crate) fates: Fates,
 }

@@ -31,6 +31,6 @@ pub(crate) enum Continuation {
     StartProposal(Caller),
     /// A run's proposal: its decision, or the acknowledgements that end it.
     Run(RunId),
-    /// The proposal of a step of cluster time.
+    /// A proposal that advances cluster time.
     Advance { proposed_at: Duration },
 }

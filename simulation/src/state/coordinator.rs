@@ -45,12 +45,12 @@ pub(crate) struct Driver {
 }
 
 impl Driver {
-    /// Runs in the voting or deciding phase.
+    /// The number of runs in the voting or deciding phase.
     fn voting(&self) -> u64 {
         self.runs.values().filter(|run| run.answer.is_none()).count() as u64
     }
 
-    /// Runs that only deliver a recorded decision.
+    /// The number of runs that only deliver a recorded decision.
     pub(crate) fn completing(&self) -> u64 {
         self.runs.len() as u64 - self.voting()
     }
@@ -71,7 +71,7 @@ pub(crate) struct Run {
     /// The waiting callers with their requests.
     pub(crate) waiting: Vec<(Caller, RequestHash)>,
     pub(crate) calls: BTreeMap<u8, Call>,
-    /// Whether the run has proposed its acknowledgements. It ends as soon as they are in the table.
+    /// Whether the run has proposed its members' acknowledgements. The run ends as soon as they are in the table.
     pub(crate) is_recording: bool,
 }
 

@@ -2,11 +2,17 @@
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::time::Duration;
 
+use unanimo_core::participant::Backoff;
 use unanimo_core::{EarlierCall, Generation, Request, TransactionId};
 
 use crate::event::Conclusion;
-use crate::schedule::{MS, Time, Work};
+use crate::schedule::{Time, Work};
+
+/// Backoff after a failed attempt.
+const INITIAL_BACKOFF: Duration = Duration::from_millis(20);
+const MAX_BACKOFF: Duration = Duration::from_millis(500);
 
 /// The progress of a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,7 +35,7 @@ pub(crate) struct Initiator {
     pub(crate) call: u64,
     pub(crate) node: u8,
     pub(crate) deadline: Time,
-    pub(crate) backoff: Time,
+    pub(crate) backoff: Backoff,
     pub(crate) since: Time,
     /// The earlier call that may have started the transaction.
     pub(crate) earlier: EarlierCall,
@@ -43,16 +49,13 @@ pub(crate) struct Initiator {
 }
 
 impl Initiator {
-    /// Initial backoff of a failed attempt.
-    pub(crate) const INITIAL_BACKOFF: Time = 20 * MS;
-
     pub(crate) fn new(work: &Work) -> Self {
         Self {
             stage: Stage::Waiting,
             call: 0,
             node: work.node,
             deadline: 0,
-            backoff: Self::INITIAL_BACKOFF,
+            backoff: Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF),
             since: 0,
             earlier: EarlierCall::None,
             may_have_started: false,

@@ -30,7 +30,7 @@ pub(crate) struct Participant {
     pub(crate) is_registered: bool,
     pub(crate) durable: DurableState,
     pub(crate) branches: BTreeMap<TransactionId, BranchEntry>,
-    /// Branches that wait for a durable record, by its position.
+    /// Branches that wait for a record to become durable, by the record's position.
     pub(crate) recording: BTreeMap<u64, TransactionId>,
     pub(crate) forced_upto: u64,
     pub(crate) syncing: Option<u64>,
@@ -60,7 +60,7 @@ impl Participant {
         }
     }
 
-    /// Branches that are not finished.
+    /// The number of unfinished branches.
     pub(crate) fn in_flight(&self) -> u64 {
         let branches = self.branches.values();
         branches.filter(|entry| entry.branch.is_in_flight()).count() as u64
@@ -92,7 +92,7 @@ impl DurableState {
 #[derive(Clone, Debug)]
 pub(crate) struct BranchEntry {
     pub(crate) branch: Branch,
-    /// The position of its Prepared record, if there is one.
+    /// The position of the branch's Prepared record, if there is one.
     pub(crate) promised_at: Option<Position>,
     /// The waiting calls, oldest first.
     pub(crate) callers: Vec<BranchCaller>,

@@ -13,7 +13,7 @@ use crate::node::Node;
 use crate::schedule::{MS, Move, RequestKind, Time, Work};
 use crate::state::{Coordinator, Initiator};
 
-/// Interval of the checks.
+/// How often the final phase checks whether everything has finished.
 const POLL_INTERVAL: Time = 250 * MS;
 /// The time limit for the old transactions to finish. It covers the longest timeout of an initiator, plus the time for cluster time to
 /// catch up with an id that is ahead of it, because no leader takes over such a transaction before then.
@@ -109,7 +109,7 @@ impl World {
     }
 
     /// Corrects clocks that are days behind, as an operator would: a participant with such a clock refuses all new transactions, because
-    /// their ids seem too far ahead (R7). Smaller errors remain (R8).
+    /// their ids seem too far ahead (R7). Smaller clock skew remains (R8).
     fn correct_lagging_clocks(&mut self) {
         let new = TransactionId::first_at(self.id_clocks(self.leader()).timestamp());
         for (index, participant) in self.participants.iter().enumerate() {
@@ -150,7 +150,7 @@ impl World {
         self.begin_work(self.initiators.len() - 1);
     }
 
-    /// The first unfinished activity.
+    /// Describes the first unfinished activity, if any.
     fn unfinished(&self) -> Option<String> {
         let initiators = self.initiators.iter().enumerate();
         for (index, initiator) in initiators {
@@ -191,7 +191,7 @@ impl World {
         }
         if let Some(id) = participant.disks.used.bank.holds().keys().next() {
             return Some(format!(
-                "holds something for t{}",
+                "still has a hold for t{}",
                 self.observer.names.number(*id)
             ));
         }

@@ -23,7 +23,6 @@ pub(crate) use clock::{Clock, EPOCH_MS};
 pub(crate) use crash::Host;
 pub(crate) use queue::{Queue, ScheduledEvent, Timer};
 
-/// The whole state.
 #[derive(Debug)]
 pub(crate) struct World {
     pub(crate) schedule: Rc<Schedule>,
@@ -186,7 +185,7 @@ impl World {
             }
             ScheduledEvent::Fault(index) => self.inject_fault(index),
             ScheduledEvent::Work(index) if self.is_faulty => self.begin_work(index),
-            // No new transactions, so that everything can finish.
+            // Skips scheduled work after the faults have stopped, so that the run can quiesce.
             ScheduledEvent::Work(_) => {}
             ScheduledEvent::Start { node, incarnation } => self.start_node(node, incarnation),
             ScheduledEvent::FaultEnded { repair } => self.end_fault(repair),
@@ -203,8 +202,8 @@ impl World {
         }
     }
 
-    /// How often a node has started, and whether it is up. Unlike the generation, this count rises at each start, even if processes share a
-    /// journal.
+    /// How many times a node has started, and whether it is up. Unlike the generation, this count rises at each start, even if processes
+    /// share a journal.
     pub(crate) fn incarnation(&self, node: Node) -> (u32, bool) {
         let host = self.hosts.get(&node);
         host.map_or((0, true), |host| (host.incarnation, host.is_up))
@@ -234,7 +233,7 @@ impl World {
         );
     }
 
-    /// The slowdown factor of a node. Of overlapping faults the strongest counts.
+    /// The slowdown factor of a node. If slowdowns overlap, the largest factor applies.
     pub(crate) fn slowness(&self, node: Node) -> u64 {
         let faults = self.slow.iter().filter(|(slow, _)| *slow == node);
         faults.map(|(_, times)| *times).fold(1, u64::max)

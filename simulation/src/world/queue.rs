@@ -21,7 +21,7 @@ pub(crate) enum ScheduledEvent {
     },
     Fault(usize),
     Work(usize),
-    /// Starts a node that is down, unless it was started since.
+    /// Starts a node that is down, unless it has restarted since this event was scheduled.
     Start {
         node: Node,
         incarnation: u32,
@@ -103,7 +103,7 @@ pub(crate) struct Queue {
     /// entries.
     heap: BinaryHeap<Reverse<(Time, u64, usize)>>,
     events: Vec<Option<ScheduledEvent>>,
-    /// Free slots.
+    /// The unused indices of `events`.
     free: Vec<usize>,
     order: u64,
 }
