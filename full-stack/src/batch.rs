@@ -311,7 +311,7 @@ impl fmt::Display for Summary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(
             f,
-            "{} seeds, {:.0} simulated seconds in {:.0}, {} transactions",
+            "{} seeds, {:.0} simulated seconds in {:.0} s, {} transactions",
             self.seeds, self.simulated_seconds, self.wall_seconds, self.transactions
         )?;
         for (name, count) in self.faults.iter().chain(&self.counters) {

@@ -1,5 +1,6 @@
-//! Checks decisions where they are made: a transaction is decided once any node has applied its record, and no crash may revoke it. A
-//! reported outcome has to be on the disks of a quorum, and a Commit requires a durable Prepared record at every member that writes.
+//! Checks decisions where they are made: a transaction is decided once any node has applied its record, and no crash may revoke the
+//! decision. A reported outcome has to be on the disks of a quorum, and a Commit requires a durable Prepared record at every member that
+//! writes.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -151,9 +152,11 @@ impl Table for WatchedTable {
                 continue;
             };
             if let Err(error) = self.decided.apply(&self.node, key, value) {
-                self.decided
-                    .notes
-                    .record_violation("unreadable", error.to_string());
+                let what = format!(
+                    "{} applied an unreadable decision with the key {key:02x?}: {error}",
+                    self.node
+                );
+                self.decided.notes.record_violation("unreadable", what);
             }
         }
         self.table.apply(batch)
@@ -177,14 +180,14 @@ mod tests {
     use crate::environment::clock::EPOCH;
     use crate::environment::failure::{Failure, Part};
 
-    fn decided() -> (DecisionObserver, TransactionId) {
-        let decided = DecisionObserver::new(
+    fn fixture() -> (DecisionObserver, TransactionId) {
+        let observer = DecisionObserver::new(
             Notes::new(false),
             logs(&["c1"]),
-            logs(&["p1"]).map(named).collect(),
+            logs(&["p1"]).map(with_host_name).collect(),
         );
         let transaction = TransactionId::new(Timestamp::from_unix_ms(EPOCH.as_millis() as u64), 1);
-        (decided, transaction)
+        (observer, transaction)
     }
 
     fn logs(names: &[&str]) -> impl Iterator<Item = WatchedDisk> {
@@ -197,7 +200,7 @@ mod tests {
             .into_iter()
     }
 
-    fn named(disk: WatchedDisk) -> (String, WatchedDisk) {
+    fn with_host_name(disk: WatchedDisk) -> (String, WatchedDisk) {
         (disk.failure.host.to_string(), disk)
     }
 
@@ -210,8 +213,8 @@ mod tests {
         }
     }
 
-    fn kinds(decided: &DecisionObserver) -> Vec<String> {
-        let violations = decided.notes.violations();
+    fn kinds(observer: &DecisionObserver) -> Vec<String> {
+        let violations = observer.notes.violations();
         violations.into_iter().map(|violation| violation.kind).collect()
     }
 
@@ -234,25 +237,25 @@ mod tests {
 
     #[test]
     fn an_outcome_received_before_it_is_on_a_quorum_of_disks_is_a_violation() {
-        let (mut decided, transaction) = decided();
-        decided.logs = logs(&["c1", "c2", "c3"]).collect();
-        decided.insert_decision(transaction, Decision::Commit);
-        write(&decided.logs[0], transaction, true);
-        write(&decided.logs[1], transaction, false);
-        decided.check_received("i1", transaction, true);
-        assert_eq!(kinds(&decided), ["received_before_durable"]);
-        write(&decided.logs[1], transaction, true);
-        decided.check_received("i1", transaction, true);
-        assert_eq!(kinds(&decided).len(), 1);
+        let (mut observer, transaction) = fixture();
+        observer.logs = logs(&["c1", "c2", "c3"]).collect();
+        observer.insert_decision(transaction, Decision::Commit);
+        write(&observer.logs[0], transaction, true);
+        write(&observer.logs[1], transaction, false);
+        observer.check_received("i1", transaction, true);
+        assert_eq!(kinds(&observer), ["received_before_durable"]);
+        write(&observer.logs[1], transaction, true);
+        observer.check_received("i1", transaction, true);
+        assert_eq!(kinds(&observer).len(), 1);
     }
 
     #[test]
     fn a_commit_without_a_durable_prepare_is_a_violation() {
         for promised in [true, false] {
-            let (decided, transaction) = decided();
-            decided.expect(transaction, vec!["p1".to_owned()]);
-            write(&decided.journals["p1"], transaction, promised);
-            decided
+            let (observer, transaction) = fixture();
+            observer.expect(transaction, vec!["p1".to_owned()]);
+            write(&observer.journals["p1"], transaction, promised);
+            observer
                 .apply("c1", &key(transaction), &record(Decision::Commit))
                 .unwrap();
             let expected: &[&str] = if promised {
@@ -260,37 +263,37 @@ mod tests {
             } else {
                 &["committed_before_promised"]
             };
-            assert_eq!(kinds(&decided), expected);
+            assert_eq!(kinds(&observer), expected);
         }
     }
 
     #[test]
     fn an_outcome_received_before_the_decision_is_a_violation() {
-        let (decided, transaction) = decided();
-        decided.check_received("i1", transaction, true);
-        assert_eq!(decided.notes.violations()[0].kind, "received_before_decided");
+        let (observer, transaction) = fixture();
+        observer.check_received("i1", transaction, true);
+        assert_eq!(observer.notes.violations()[0].kind, "received_before_decided");
     }
 
     #[test]
     fn an_outcome_that_contradicts_the_decision_is_a_violation() {
-        let (decided, transaction) = decided();
-        decided.insert_decision(transaction, Decision::Commit);
-        write(&decided.logs[0], transaction, true);
-        decided.check_received("i1", transaction, true);
-        assert_eq!(decided.notes.violations(), []);
-        decided.check_received("i1", transaction, false);
-        assert_eq!(decided.notes.violations().len(), 1);
+        let (observer, transaction) = fixture();
+        observer.insert_decision(transaction, Decision::Commit);
+        write(&observer.logs[0], transaction, true);
+        observer.check_received("i1", transaction, true);
+        assert_eq!(observer.notes.violations(), []);
+        observer.check_received("i1", transaction, false);
+        assert_eq!(observer.notes.violations().len(), 1);
     }
 
     #[test]
     fn a_second_decision_is_a_violation() {
-        let (decided, transaction) = decided();
+        let (observer, transaction) = fixture();
         let key = key(transaction);
-        decided.apply("c1", &key, &record(Decision::Commit)).unwrap();
-        decided.apply("c2", &key, &record(Decision::Commit)).unwrap();
-        assert_eq!(decided.notes.violations(), []);
+        observer.apply("c1", &key, &record(Decision::Commit)).unwrap();
+        observer.apply("c2", &key, &record(Decision::Commit)).unwrap();
+        assert_eq!(observer.notes.violations(), []);
         let abort = Decision::Abort(AbortReason::Requested);
-        decided.apply("c3", &key, &record(abort)).unwrap();
-        assert_eq!(decided.notes.violations()[0].kind, "two_decisions");
+        observer.apply("c3", &key, &record(abort)).unwrap();
+        assert_eq!(observer.notes.violations()[0].kind, "two_decisions");
     }
 }

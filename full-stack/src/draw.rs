@@ -12,7 +12,7 @@ impl SeededRng {
             (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
         });
         let mut rng = Self(seed ^ hash);
-        // Separates the streams of consecutive seeds.
+        // Mixes the state once, so that consecutive seeds give uncorrelated streams.
         rng.0 = rng.number();
         rng
     }

@@ -138,7 +138,7 @@ mod tests {
         }
     }
 
-    /// A disk with these records in small segments, of which the first are released.
+    /// A disk with these records in small segments, of which the oldest are released.
     fn disk_with(records: &[Record]) -> WatchedDisk {
         let notes = Notes::new(false);
         let disk = WatchedDisk::new(Failure::new(&notes, &"p1".into(), Part::Journal));

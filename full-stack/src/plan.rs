@@ -29,11 +29,11 @@ pub(crate) struct Plan {
     pub(crate) heartbeat_ms: u64,
     pub(crate) snapshot_every_entries: u64,
     pub(crate) keep_entries: u64,
-    /// The retention of transactions.
+    /// The retention window.
     pub(crate) window: Duration,
     /// The voting timeout.
     pub(crate) voting: Duration,
-    /// Duration of the faults.
+    /// Duration of the phase in which faults are injected.
     pub(crate) fault_phase: Duration,
     pub(crate) faults: Vec<ScheduledFault>,
     /// The coordinator whose membership marker fails to sync. The marker is written only once, when the cluster forms.
@@ -210,7 +210,7 @@ impl Plan {
 
     fn draw_faults(&self) -> Vec<ScheduledFault> {
         let mut rng = SeededRng::new(self.seed, "faults");
-        // Each run omits some kinds of faults, so that the others also occur without them.
+        // Each run omits some kinds of faults, so that each kind is also tested in the absence of other kinds.
         let kinds: Vec<&str> = Fault::KINDS
             .into_iter()
             .filter(|_| rng.with_probability(60))
@@ -274,7 +274,7 @@ impl Plan {
                     3..=5 if !of_a_participant => Part::Snapshots,
                     _ => Part::Journal,
                 };
-                // Snapshots are rare.
+                // Snapshots are rare, so a run may never reach their third sync.
                 let most = if part == Part::Snapshots { 2 } else { 8 };
                 Fault::FailedSync {
                     host,

@@ -43,7 +43,7 @@ const TICK: Duration = Duration::from_millis(1);
 /// Panics of this process, which runs a single simulation on one thread.
 static PANICS: Mutex<Vec<String>> = Mutex::new(Vec::new());
 
-/// Runs and checks the plan of this seed. At most once per process, because clocks and panics are global.
+/// Runs and checks the plan of this seed. Call at most once per process, because clocks and panics are global.
 pub(crate) fn run(
     seed: u64,
     print_trace: bool,
@@ -51,7 +51,7 @@ pub(crate) fn run(
 ) -> Result<Outcome, Box<dyn std::error::Error>> {
     seed_raft(seed);
     std::panic::set_hook(Box::new(|panic| {
-        // Reported first, because the process may crash during the cleanup.
+        // Prints the panic immediately, because the process may crash during the cleanup.
         let _ = writeln!(io::stderr(), "{panic}");
         let mut panics = PANICS.lock().unwrap_or_else(PoisonError::into_inner);
         panics.push(panic.to_string());
@@ -264,7 +264,7 @@ impl Run {
         !self.notes.has_violations()
     }
 
-    /// Runs until everything is resolved. False, with a violation, after the time limit.
+    /// Runs until everything is resolved. Returns false after a violation; exceeding `RECOVERY_TIMEOUT` counts as one.
     fn until_settled(&mut self, when: &str, is_settled: impl Fn(&Self) -> bool) -> bool {
         let since = self.sim.elapsed();
         let mut unsettled = OpenItems::default();
@@ -340,7 +340,8 @@ impl Run {
             }
             Fault::Held(one, other) => self.links.inject(&self.sim, number, one, other, LinkFault::Held),
             Fault::SlowNetwork { most_ms } => {
-                self.sim.set_max_message_latency(Duration::from_millis(*most_ms));
+                let latency = self.max_latency().max(Duration::from_millis(*most_ms));
+                self.sim.set_max_message_latency(latency);
             }
             Fault::ClockJump { host, by_ms } => self.machines[host].clock.jump(*by_ms),
         }
@@ -363,7 +364,7 @@ impl Run {
             Fault::Isolated(_) | Fault::Cut(..) | Fault::OneWay(..) | Fault::Held(..) => {
                 self.links.end(&self.sim, number);
             }
-            Fault::SlowNetwork { .. } => self.sim.set_max_message_latency(self.plan.latency.1),
+            Fault::SlowNetwork { .. } => self.sim.set_max_message_latency(self.max_latency()),
             // Clocks stay wrong until all faults end; machines restart on their own schedule.
             Fault::ClockJump { .. }
             | Fault::Kill(_)
@@ -374,13 +375,21 @@ impl Run {
         }
     }
 
+    /// The maximum latency under the active faults, which may overlap.
+    fn max_latency(&self) -> Duration {
+        let slowed = self.active_faults.iter().filter_map(|(.., fault)| match fault {
+            Fault::SlowNetwork { most_ms } => Some(Duration::from_millis(*most_ms)),
+            _ => None,
+        });
+        slowed.max().unwrap_or(self.plan.latency.1)
+    }
+
     /// Ends all faults.
     fn heal(&mut self) {
         self.notes.trace("", "the faults are over");
         for (_, number, fault) in std::mem::take(&mut self.active_faults) {
             self.end(number, &fault);
         }
-        self.sim.set_max_message_latency(self.plan.latency.1);
         for machine in self.machines.values() {
             machine.clock.clear_offset();
         }
@@ -455,8 +464,12 @@ impl Run {
     fn lose_power_everywhere(&mut self, duration: Duration) {
         let names: Vec<String> = self.machines.keys().cloned().collect();
         for name in names {
-            if !self.restart_at.contains_key(&name) {
-                self.lose_power(&name, duration);
+            // A machine whose process was killed still has power and unsynced data.
+            let has_power = !self.isolations.contains_key(&name);
+            if has_power {
+                let restart_at = self.restart_at.get(&name).copied().unwrap_or_default();
+                let remaining = restart_at.saturating_sub(self.sim.elapsed());
+                self.lose_power(&name, duration.max(remaining));
             }
         }
     }
@@ -471,7 +484,7 @@ impl Run {
         }
     }
 
-    /// Adds the participant's counters to those of the run, because a restart resets them.
+    /// Saves the participant's counters, which a restart resets, by adding them to the run's totals.
     fn note_statistics(&self, name: &str) {
         self.checker().note_statistics(&self.machines[name]);
     }
@@ -492,5 +505,41 @@ impl Run {
             trace_lines,
             trace_hash,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use unanimo_journal::Disk as _;
+
+    use super::*;
+
+    #[test]
+    fn the_slowest_active_fault_sets_the_latency() {
+        let mut run = Run::new(Plan::of(1), Notes::new(false)).unwrap();
+        run.inject(1, Fault::SlowNetwork { most_ms: 400 }, Duration::ZERO);
+        run.inject(2, Fault::SlowNetwork { most_ms: 50 }, TICK);
+        assert_eq!(run.max_latency(), Duration::from_millis(400));
+        run.end_faults();
+        assert_eq!(run.max_latency(), Duration::from_millis(50));
+        run.heal();
+        assert_eq!(run.max_latency(), run.plan.latency.1);
+    }
+
+    #[test]
+    fn a_killed_machine_loses_power_with_the_others() {
+        let mut run = Run::new(Plan::of(1), Notes::new(false)).unwrap();
+        let disk = run.machines["p1"].journal.disk.clone();
+        // Many files, because each may keep its unsynced data by chance.
+        let names: Vec<String> = (0..32).map(|number| format!("file-{number}")).collect();
+        for name in &names {
+            disk.create(name).unwrap().write_at(&[1], 0).unwrap();
+        }
+        let is_intact = || names.iter().all(|name| disk.contents(name) == Some(vec![1]));
+        run.kill("p1", TICK * 2);
+        assert!(is_intact());
+        run.lose_power_everywhere(TICK);
+        assert!(!is_intact());
+        assert_eq!((run.restart_at["p1"], run.restart_at["p2"]), (TICK * 2, TICK));
     }
 }

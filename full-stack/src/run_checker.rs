@@ -76,7 +76,7 @@ impl RunChecker<'_> {
             }
             let held = bank.holds();
             if !held.is_empty() {
-                unsettled.add(format!("{} has holds of {held:?}", machine.name));
+                unsettled.add(format!("{} has holds for {held:?}", machine.name));
             }
         }
         match self.tables() {
@@ -363,7 +363,7 @@ impl RunChecker<'_> {
     }
 }
 
-/// The evidence of a participant: its disks and tables, and its counters if it runs.
+/// The evidence of a participant: its disks and tables, and its counters if it is running.
 fn collect_evidence(
     machine: &Machine,
     store: &AccountStore,

@@ -1,7 +1,7 @@
 //! Tests the command line, in a build with deterministic scheduling.
 
 #![cfg(tokio_unstable)]
-// In tests a panic is the report.
+// Tests report failures by panicking.
 #![allow(clippy::unwrap_used)]
 
 use std::process::{Command, Output};
@@ -50,7 +50,7 @@ fn a_run_is_independent_of_the_machines_speed() {
     let mut child = child.spawn().unwrap();
     let number = child.id().to_string();
     let signal = |name: &str| drop(Command::new("kill").args([name, &number]).output().unwrap());
-    // A line fits into the pipe's buffer, so it can be read at the end.
+    // The output is one line, which fits into the pipe's buffer, so it can be read after the child exits.
     while child.try_wait().unwrap().is_none() {
         std::thread::sleep(Duration::from_millis(20));
         signal("-STOP");

@@ -281,7 +281,7 @@ impl ResourceManager for Bank {
             self.lock().holds.remove(&transaction);
             return Ok(Durable::AfterSync);
         }
-        // A crash here loses changes without a checkpoint.
+        // A crash during this pause may lose the changes, which are not checkpointed yet.
         self.simulate_work().await;
         self.store.table.checkpoint().map_err(resource_error)?;
         let mut shared = self.lock();
@@ -294,7 +294,7 @@ impl ResourceManager for Bank {
         self.store.table.checkpoint().map_err(resource_error)?;
         self.lock().unsynced.clear();
         self.notes.count("commits_synced");
-        // Simulates the duration of the sync. Commits in the meantime wait for the next one.
+        // Simulates the duration of the sync. Commits in the meantime wait for the next sync.
         self.simulate_work().await;
         Ok(())
     }

@@ -75,8 +75,8 @@ impl History {
         lines.push(line);
     }
 
-    /// Writes the events, one per line. The file is renamed into place, so that a seed that crashes leaves none: readers take a missing
-    /// file as the sign of a crash.
+    /// Writes the events, one per line. The file is renamed into place, so that a seed that crashes leaves no history: readers take a
+    /// missing file as the sign of a crash.
     pub(crate) fn write(&self, file: &Path) -> io::Result<()> {
         let lines = self.lock();
         let text: Vec<String> = lines.iter().map(|line| format!("{line}\n")).collect();

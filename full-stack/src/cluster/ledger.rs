@@ -112,7 +112,6 @@ impl Ledger {
         answers.unwrap_or_default().iter().any(Answer::is_outcome)
     }
 
-    /// All requests.
     pub(crate) fn all(&self) -> BTreeMap<TransactionId, RequestedTransaction> {
         self.lock().clone()
     }

@@ -1,4 +1,4 @@
-//! Polls the status of the coordinators, and checks that each term has one leader.
+//! Polls the status of the coordinators, and checks that each term has at most one leader.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
@@ -49,13 +49,19 @@ pub(crate) async fn observe(
             leader.store(status.node, Ordering::Relaxed);
             match leaders.insert(status.epoch, status.node) {
                 None => {
-                    notes.trace("o", format!("n{} leads in term {}", status.node, status.epoch));
+                    notes.trace(
+                        "o",
+                        format!("n{} is leader in term {}", status.node, status.epoch),
+                    );
                     if leaders.len() > 1 {
                         notes.count("leader_changed");
                     }
                 }
                 Some(known) if known != status.node => {
-                    let what = format!("n{known} and n{} lead in term {}", status.node, status.epoch);
+                    let what = format!(
+                        "n{known} and n{} are both leaders in term {}",
+                        status.node, status.epoch
+                    );
                     notes.record_violation("two_leaders", what);
                 }
                 Some(_) => {}

@@ -24,7 +24,6 @@ impl HostClock {
         self.ahead_ms.fetch_add(by_ms, Ordering::Relaxed);
     }
 
-    /// Removes the shift.
     pub(crate) fn clear_offset(&self) {
         self.ahead_ms.store(0, Ordering::Relaxed);
     }

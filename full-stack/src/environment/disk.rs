@@ -26,7 +26,7 @@ struct Observations {
     files: u64,
     /// Transactions with unsynced data, by file.
     unsynced: BTreeMap<u64, BTreeSet<TransactionId>>,
-    /// Transactions of which some data has become durable, even if its file was deleted later.
+    /// Transactions with some data that has become durable, even if the file was deleted later.
     durable: BTreeSet<TransactionId>,
     /// Deleted files with their content.
     removed: BTreeMap<String, Vec<u8>>,
@@ -95,7 +95,7 @@ impl WatchedDisk {
         match &result {
             Ok(_) => self.failure.check_untouched(what),
             Err(error) if error.raw_os_error() == Some(SimulatedDisk::EIO) => self.failure.record_error(),
-            // Without power every call fails, and files may or may not exist.
+            // Other errors are not injected storage failures: the power is off, or a file is missing or already exists.
             Err(_) => {}
         }
         result

@@ -20,7 +20,7 @@ pub(crate) enum Part {
 }
 
 impl Part {
-    /// The counter of its failures.
+    /// The name of the coverage counter for this part's failures.
     fn counter(self) -> &'static str {
         match self {
             Self::Journal => "failed_sync_of_a_journal",
@@ -67,7 +67,7 @@ impl Failure {
             *since = Some(self.notes.now());
             self.notes.count(self.part.counter());
             self.notes
-                .trace(&self.host, format!("receives an error of its {:?}", self.part));
+                .trace(&self.host, format!("receives an error from its {:?}", self.part));
         }
     }
 

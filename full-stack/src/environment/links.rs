@@ -7,9 +7,9 @@ use turmoil::Sim;
 /// A fault of the link between two hosts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum LinkFault {
-    /// Messages of the first host are lost.
+    /// Messages from the first host are lost.
     DropFromFirst,
-    /// Messages of the second host are lost.
+    /// Messages from the second host are lost.
     DropFromSecond,
     /// Messages are delayed until the end of the fault.
     Held,
@@ -52,8 +52,7 @@ impl Links {
     /// Applies the worst active fault of a link. The network supports one at a time, so the previous one is removed
     /// first.
     fn apply_worst_fault(&mut self, sim: &Sim<'_>, pair: &(String, String)) {
-        let worst = |faults: &BTreeMap<u64, LinkFault>| faults.values().max().copied();
-        let wanted = self.wanted.get(pair).and_then(worst);
+        let wanted = self.wanted.get(pair).and_then(worst_fault);
         let applied = self.applied.get(pair).copied();
         if wanted == applied {
             return;
@@ -78,6 +77,14 @@ impl Links {
             Some(link_fault) => self.applied.insert(pair.clone(), link_fault),
         };
     }
+}
+
+fn worst_fault(faults: &BTreeMap<u64, LinkFault>) -> Option<LinkFault> {
+    let has = |wanted: LinkFault| faults.values().any(|fault| *fault == wanted);
+    if has(LinkFault::DropFromFirst) && has(LinkFault::DropFromSecond) {
+        return Some(LinkFault::Cut);
+    }
+    faults.values().max().copied()
 }
 
 fn sort_pair(from: &str, to: &str, link_fault: LinkFault) -> ((String, String), LinkFault) {
@@ -107,5 +114,13 @@ mod tests {
             muted("b", "a"),
             (("a".into(), "b".into()), LinkFault::DropFromSecond)
         );
+    }
+
+    #[test]
+    fn opposite_one_way_faults_cut_the_link_while_they_overlap() {
+        let mut faults = BTreeMap::from([(1, LinkFault::DropFromFirst), (2, LinkFault::DropFromSecond)]);
+        assert_eq!(worst_fault(&faults), Some(LinkFault::Cut));
+        faults.remove(&2);
+        assert_eq!(worst_fault(&faults), Some(LinkFault::DropFromFirst));
     }
 }
