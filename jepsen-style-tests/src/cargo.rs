@@ -1,4 +1,4 @@
-//! Builds programs of this workspace with other flags than those of the tests.
+//! Builds programs of this workspace with different flags from those of the tests.
 
 use std::path::PathBuf;
 use std::process::Command;

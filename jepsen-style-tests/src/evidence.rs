@@ -103,14 +103,14 @@ pub struct ParticipantEvidence {
     /// Transactions for which it voted Yes, from its reply log, which it writes before it sends each reply.
     #[serde(default, rename = "said_yes")]
     pub voted_yes: Option<BTreeSet<Tx>>,
-    /// Commits that it acknowledged, recorded in the same way.
+    /// Commits that it acknowledged, from its reply log.
     #[serde(default, rename = "said_committed")]
     pub acknowledged_commits: Option<BTreeSet<Tx>>,
     /// Messages that it refused as protocol violations.
     pub refused_messages: u64,
     /// Branches in doubt.
     pub in_doubt: u64,
-    /// Transactions with locks.
+    /// Number of transactions that hold locks.
     pub holding: u64,
 }
 
@@ -249,7 +249,7 @@ async fn with_deadline<R>(
     match tokio::time::timeout(CALL_TIMEOUT, call).await {
         Ok(reply) => reply.map(tonic::Response::into_inner),
         Err(_) => Err(tonic::Status::deadline_exceeded(format!(
-            "no reply within {CALL_TIMEOUT:?}"
+            "store call timed out after {CALL_TIMEOUT:?}"
         ))),
     }
 }

@@ -41,12 +41,12 @@ pub enum DeliveryKind {
     Again,
     /// Late or repeated, after a restart of the receiver.
     AfterRestart,
-    /// Sent to another process than the intended one.
+    /// Sent to the wrong process.
     #[serde(rename = "to_the_wrong_one")]
     Misdirected,
     /// With the name of another cluster.
     FromAnotherCluster,
-    /// With another request under the same transaction id.
+    /// With a different request under the same transaction id.
     WithAnotherRequest,
     /// With the opposite decision.
     Contradicting,

@@ -320,9 +320,8 @@ fn list() -> Result<ExitCode, AnyError> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// The faults with these names, in the order of the full list.
-fn select_faults(mut faults: Vec<Box<dyn Fault>>, asked: &[String]) -> Result<Vec<Box<dyn Fault>>, AnyError> {
-    for name in asked.iter().filter(|name| *name != "none") {
+fn check_fault_names(faults: &[Box<dyn Fault>], asked: &[String]) -> Result<(), AnyError> {
+    for name in asked.iter().filter(|name| *name != "all" && *name != "none") {
         if !faults.iter().any(|fault| fault.name() == name) {
             let error = format!(
                 "fault {name:?} is unknown or does not apply to this run; `list` shows all faults, and `database-…` need --databases"
@@ -330,8 +329,7 @@ fn select_faults(mut faults: Vec<Box<dyn Fault>>, asked: &[String]) -> Result<Ve
             return Err(error.into());
         }
     }
-    faults.retain(|fault| asked.iter().any(|name| name == fault.name()));
-    Ok(faults)
+    Ok(())
 }
 
 async fn test_mutants(arguments: MutantsArguments) -> Result<ExitCode, AnyError> {
@@ -391,11 +389,11 @@ async fn soak(arguments: SoakArguments) -> Result<ExitCode, AnyError> {
         .map(|workload| workload.name().to_owned());
     let workloads: Vec<String> = match asked.iter().any(|asked| asked == "all") {
         true => all.collect(),
-        false => asked,
+        false => asked.clone(),
     };
     let folder = choice.folder()?;
     // All plans are validated before the first run, so that a wrong name is reported early.
-    for workload in &workloads {
+    for workload in workloads.iter().chain(&asked).filter(|name| *name != "all") {
         choice.plan(workload, seed, folder.clone())?;
     }
     let next = |number: u64| {
@@ -457,10 +455,11 @@ impl CommonArguments {
         if !self.databases.is_empty() && !without_folders {
             faults.extend(nemesis::of_databases());
         }
-        let faults = match self.nemesis.iter().any(|asked| asked == "all") {
-            true => nemesis::draw(faults, seeded, (index, workloads), self.seconds),
-            false => select_faults(faults, &self.nemesis)?,
-        };
+        check_fault_names(&faults, &self.nemesis)?;
+        match self.nemesis.iter().any(|asked| asked == "all") {
+            true => faults = nemesis::draw(faults, seeded, (index, workloads), self.seconds),
+            false => faults.retain(|fault| self.nemesis.iter().any(|asked| asked == fault.name())),
+        }
         Ok(Plan {
             seed: seeded,
             duration: Duration::from_secs(self.seconds),

@@ -21,7 +21,6 @@ use crate::random::Seed;
 use crate::report::RunResult;
 use crate::workload::{Executor, ExecutorError, Workload};
 
-/// Timeout of the cluster's start.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 /// Time without faults at the start and the end of a run.
 const QUIET: Duration = Duration::from_secs(3);
@@ -36,7 +35,7 @@ const RECOVERY_TIMEOUT: Duration = Duration::from_secs(16);
 
 /// Suffix of the message for an unexpected process exit.
 pub(crate) const UNEXPLAINED: &str = "and no fault explains it";
-/// The problem of a run whose final transaction never commits.
+/// Reported as a problem if the run's final transaction never commits.
 pub(crate) const FINAL_CALL_BLOCKED: &str = "the final transaction did not commit; a lock may have leaked";
 
 /// The plan of a run.
@@ -54,7 +53,7 @@ pub struct Plan {
     /// Whether each participant with a database runs as two processes without data folders: see
     /// [`nemesis::without_folders`](crate::nemesis::without_folders).
     pub without_folders: bool,
-    /// Whether all connections are in plain text, not with TLS.
+    /// Whether all connections use plain text instead of TLS.
     pub plain_text: bool,
     /// The size of the participants' journal segments. None for the default.
     pub segment_mib: Option<u16>,
@@ -198,7 +197,7 @@ async fn run_in_namespace(
     let (faults, mut problems) = inject_faults(&mut plan, &mut cluster, &recorder).await;
     stop.store(true, Ordering::Relaxed);
     clients.join_all().await;
-    // Retried, because branches in doubt keep their locks until they have inquired.
+    // Retried, because branches in doubt keep their locks until an inquiry returns the decision.
     if let Some(call) = plan.workload.final_call(plan.layout)
         && !retry_until_committed(&executor, &recorder, &call).await
     {
@@ -363,7 +362,7 @@ async fn retry_until_committed(executor: &Executor, recorder: &Recorder, call: &
 struct FaultInjector {
     recorder: Recorder,
     injected: Vec<InjectedFault>,
-    /// Problems of the harness, and unexpected exits.
+    /// Harness errors and unexpected process exits.
     problems: Vec<String>,
 }
 

@@ -67,7 +67,7 @@ mod tests {
         );
         assert!(
             arguments[..separator].contains(&"mutants"),
-            "the feature is missing"
+            "the cargo command lacks the feature `mutants`"
         );
     }
 }

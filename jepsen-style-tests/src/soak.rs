@@ -47,7 +47,7 @@ pub struct SoakResult {
 #[derive(Debug, Error)]
 pub enum SoakError {
     /// The next run cannot be planned.
-    #[error("no plan for the next run: {0}")]
+    #[error("cannot plan the next run: {0}")]
     Plan(Box<dyn std::error::Error>),
     /// A run ended without a result.
     #[error("the run in {} failed: {source}", folder.display())]

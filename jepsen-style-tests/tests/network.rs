@@ -2,7 +2,7 @@
 //!
 //! The network needs root. Without root the tests fail, because a skipped test looks like a pass.
 
-// In tests a panic is the report.
+// Tests report failures by panicking.
 #![allow(clippy::unwrap_used)]
 
 use std::io::{self, Read as _, Write as _};
@@ -18,7 +18,7 @@ use jepsen_style_tests::cluster::{Cluster, Layout, Member, Topology, disks_unava
 use jepsen_style_tests::network::{self, Flapping, Host, Link, Network, Reordering, Rule};
 use jepsen_style_tests::random::Seed;
 
-/// Size of a message.
+/// Bytes that each round trip echoes.
 const MESSAGE: usize = 200_000;
 /// Connect timeout on a cut link.
 const CUT_TIMEOUT: Duration = Duration::from_millis(700);
@@ -55,7 +55,7 @@ fn echo(mut connection: TcpStream) -> io::Result<()> {
     connection.write_all(&received)
 }
 
-/// Sends a message from the first host to the second and back, if they can connect in time. Returns the duration.
+/// Sends a message from the first host to the second and back, and returns the elapsed time. `timeout` limits only the connect.
 fn round_trip(network: &Network, timeout: Duration) -> io::Result<Duration> {
     network.at(ONE, || {
         let begun = Instant::now();
@@ -79,7 +79,7 @@ fn both_directions() -> [Link; 2] {
 /// Sends a message under this rule. Returns the result and the packet counters.
 fn send_under(network: &Network, rule: Rule) -> (io::Result<Duration>, network::Counts) {
     network.set(&both_directions(), rule);
-    // Counts only after the rule is set, because packets of earlier connections may pass until it takes effect.
+    // Reads the baseline after setting the rule, because packets of earlier connections may pass until the rule takes effect.
     let before = network.counts(&both_directions());
     let result = round_trip(network, if rule.cut { CUT_TIMEOUT } else { TIMEOUT });
     let counts = || network.counts(&both_directions()) - before;
@@ -95,7 +95,7 @@ fn rules_apply_to_connections_through_the_router() {
     let network = two_hosts();
     let (result, counts) = send_under(&network, Rule::default());
     result.unwrap();
-    assert!(counts.sent > 200, "every packet is seen: {counts}");
+    assert!(counts.sent > 200, "the router counted too few packets: {counts}");
     let nothing_happened = network::Counts {
         sent: counts.sent,
         ..network::Counts::default()
@@ -124,7 +124,10 @@ fn rules_apply_to_connections_through_the_router() {
             ..Rule::default()
         },
     );
-    assert!(result.unwrap() >= delay * 4, "two round trips at least");
+    assert!(
+        result.unwrap() >= delay * 4,
+        "the exchange took less than two delayed round trips"
+    );
     assert_eq!(counts.delayed, counts.sent);
 
     let (result, counts) = send_under(

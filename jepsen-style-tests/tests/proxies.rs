@@ -1,6 +1,6 @@
 //! Network faults on machines without root, injected by proxies that identify the calling process.
 
-// In tests a panic is the report.
+// Tests report failures by panicking.
 #![allow(clippy::unwrap_used)]
 
 use std::path::Path;
@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use jepsen_style_tests::cluster::{Cluster, Layout, Member};
 use jepsen_style_tests::network::{Host, Link, Rule};
 
-/// Timeout of an election.
+/// How long the test waits for a leader, a node's status or a healthy cluster.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(60);
 
 fn node(node: u64) -> Host {
@@ -61,7 +61,7 @@ async fn a_leader_without_a_quorum_is_replaced_though_clients_reach_it() {
     let reached = cluster.wait_for_status(old, LEADER_TIMEOUT).await;
     assert!(
         reached.is_some(),
-        "clients do not reach c{old} while c{new} leads"
+        "clients cannot reach c{old} while c{new} is the leader"
     );
     cluster.network().set(&links, Rule::default());
     cluster.wait_until_healthy(LEADER_TIMEOUT).await.unwrap();

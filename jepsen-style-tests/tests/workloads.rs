@@ -1,6 +1,6 @@
 //! Every workload on a cluster without faults: most transactions commit, and every client receives the outcome.
 
-// In tests a panic is the report.
+// Tests report failures by panicking.
 #![allow(clippy::unwrap_used)]
 
 use std::collections::BTreeMap;
@@ -28,7 +28,8 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 const CLIENTS: usize = 3;
 /// Number of requests of each client.
 const TURNS: usize = 25;
-/// The reason of a No after an election: the new leader resends Prepare without the operation, which the former leader had not delivered.
+/// The reason in a No vote after an election: the new leader resends Prepare without the operation, which the former leader had not
+/// delivered.
 const UNREACHED: &str = "this participant never saw its operation";
 
 #[tokio::test(flavor = "multi_thread")]
@@ -98,7 +99,7 @@ async fn history(cluster: &Cluster, path: &Path, workload: &dyn Workload) -> His
     recorder.finish(path).unwrap()
 }
 
-/// Checks the history of a workload. Late heartbeats may cause an election on a busy machine.
+/// Checks the history of a workload. `had_election` excuses `UNREACHED` aborts: on a busy machine, late heartbeats may cause an election.
 fn judge(name: &str, history: &History, had_election: bool) {
     let mut completed: BTreeMap<&str, usize> = BTreeMap::new();
     for (invoked, event) in history.operations() {
@@ -113,7 +114,7 @@ fn judge(name: &str, history: &History, had_election: bool) {
             Kind::Info => panic!("{name}: unknown outcome of {event:?}"),
             Kind::Ok => "ok",
             Kind::Fail if is_refused(event) || may_fail(invoked, history) => "refused",
-            // The query goes to a single node, with a short timeout.
+            // A query may go unanswered, because it is sent to a single node with a short timeout.
             Kind::Fail
                 if matches!(invoked.call, Call::Query { .. })
                     && error_contains(event, "no coordinator answered") =>

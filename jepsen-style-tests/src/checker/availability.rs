@@ -11,8 +11,8 @@ use crate::nemesis::InjectedFault;
 /// Recovery time starts when the cause of the fault is removed, not when the harness sees a healthy cluster. A run does not
 /// start the next fault until a transaction has committed or the wait for a commit has timed out.
 ///
-/// While one node is unavailable, at most 1% of 100 or more operations may have an unknown outcome, and most clients must not hang. A
-/// client hangs if its operation has been unanswered for 2 s when the fault ends.
+/// While one node is unavailable, at most 1% of the operations may have an unknown outcome (checked if there are at least 100), and at most
+/// a quarter of the clients may hang. A client hangs if its operation has been unanswered for 2 s when the fault ends.
 ///
 /// Not covered: a few hanging clients, and clients that wait for a store's lock, which a branch in doubt may hold (`in-doubt` bounds that
 /// time). Even if lock conflicts abort all operations, that is not an outage, because the cluster still decides.
@@ -136,7 +136,7 @@ fn check_progress(fault: &InjectedFault, case: &Case<'_>, commits: &[u64], findi
     findings.count("operations with one node down", asked);
     findings.count("of them unknown", unknown);
     findings.count("clients that hang with one node down", hanging.len() as u64);
-    // Failed operations are refusals with a reason, mostly by stores. An outage shows as operations without an answer.
+    // Counts only unknown outcomes as an outage: failed operations are refusals with a reason, mostly by stores.
     if asked >= 100 && unknown * 100 > asked {
         let what = format!(
             "{}: {unknown} of {asked} operations had an unknown outcome during the fault, excluding its first 3 s",
@@ -280,7 +280,7 @@ mod tests {
             let mut run = SyntheticRun::new();
             add_commits(&mut run, 0..30);
             run.now = 3_000 * MS;
-            // Operations that wait for a process that is down since the start of the fault.
+            // Operations that wait for a process that has been down since the start of the fault.
             let open: Vec<_> = (0..hanging)
                 .map(|_| run.invoke(Some(tx(5000)), transfer(0)))
                 .collect();
@@ -316,7 +316,7 @@ mod tests {
         // The interval after the election is too short for a conclusion.
         run.faults[0].healed_ns = Some(4_900 * MS);
         run.assert(&Availability, &[]);
-        // The harness took long to find the leader, so the fault started later.
+        // The harness was slow to find the leader, so the fault started later.
         run.faults[0].healed_ns = Some(9_000 * MS);
         run.faults[0].in_force_ns = Some(6_000 * MS);
         run.assert(&Availability, &[]);

@@ -1,4 +1,4 @@
-//! V6, V8: despite all kills and power losses of the run, every node knows each outcome that a client received until its retention expires,
+//! V6, V8: despite all kills and power losses of the run, every node keeps each outcome reported to a client for the whole retention,
 //! and each reported commit is in the journal of every member.
 
 use super::transactions::{DecisionKind, Transactions, decision_of};

@@ -47,7 +47,7 @@ impl Checker for HonestUnknowns {
                         };
                         if let Some((name, _)) = participants.iter().find(lacks) {
                             let what =
-                                format!("{tx} was reported as committed, and {name} has no effect of it");
+                                format!("{tx} was reported as committed, but {name} has not applied it");
                             findings.violate("committed_without_effect", what, Some(line));
                         }
                     }
@@ -57,7 +57,7 @@ impl Checker for HonestUnknowns {
                     }
                     (Kind::Fail, reported) => {
                         findings.count("reported failed", 1);
-                        // A retry may be refused while the transaction runs, so with several calls a refusal proves nothing.
+                        // A retry may be refused while the transaction runs, so a refusal is conclusive only if there was no other call.
                         let only = transaction.attempts.len() == 1;
                         if reported == Some(DecisionKind::Commit) || only && committed(transaction, effects) {
                             let what = format!(

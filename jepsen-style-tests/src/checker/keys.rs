@@ -1,5 +1,5 @@
-//! V19: requests with the same idempotency key or id and the same content are one transaction with one effect; another request under the
-//! same key or id has no effect.
+//! V19: requests with the same idempotency key or id and the same content are one transaction with one effect; a different request under
+//! the same key or id has no effect.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -199,7 +199,7 @@ mod tests {
         }
     }
 
-    /// Two concurrent requests with the same key, and a later one with other content, which was refused.
+    /// Two concurrent requests with the same key, and a later one with different content, which was refused.
     fn keyed_run() -> SyntheticRun {
         let mut run = SyntheticRun::new();
         let [one, two] = [0, 1].map(|_| run.begin(keyed(Some(tx(1)), 5)));

@@ -358,7 +358,7 @@ mod tests {
         assert_eq!(
             run.check(&LateMessages).verdict,
             Verdict::Unknown,
-            "the reply belongs to another fault"
+            "a reply recorded by another fault must not count as evidence"
         );
         late.fault = "replay-after-forgetting".to_owned();
         run.evidence.late.push(late);

@@ -1,4 +1,5 @@
-//! V4: transactions without a disturbance commit. Without this check, a system that aborts everything would pass as safe.
+//! V4: transactions commit unless a fault or a store's own rules prevent it. Without this check, a system that aborts everything would
+//! pass as safe.
 
 use std::collections::{BTreeMap, BTreeSet};
 

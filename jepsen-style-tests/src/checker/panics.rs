@@ -8,7 +8,7 @@ use crate::cluster::Layout;
 use crate::evidence::LogLine;
 use crate::nemesis::{EXPECTED_PANIC, InjectedFault};
 
-/// How long after a message fault refusals are still expected, because the senders of delayed messages retry.
+/// Grace period after a message fault. Refusals are still expected during it, because the senders of delayed messages retry.
 const LATE_MS: u64 = 5_000;
 
 pub(super) struct PanicFreedom;

@@ -30,7 +30,8 @@ impl Checker for Promises {
             // Skips transactions without a prepare: a participant also acknowledges expired transactions below the watermark.
             let prepared = committed.iter().filter(|tx| found.promised.contains_key(tx));
             for tx in prepared.filter(|tx| !found.terminal.contains_key(tx)) {
-                let what = format!("{name} acknowledged the commit of {tx}; its journal has no end of it");
+                let what =
+                    format!("{name} acknowledged the commit of {tx}, but has no terminal record for it");
                 findings.violate("acknowledged_commit_lost", what, None);
             }
         }

@@ -1,9 +1,9 @@
-//! V22: the Raft logs of all nodes agree, as far as their disks show it.
+//! V22: the Raft logs of all nodes agree, as far as their files show.
 
 use super::{Case, Checker, Findings, needs};
 
 /// Checks that every node stored a term's vote before that term's entries, and voted at most once in each term. Entries of the same index
-/// and term are equal in all logs. Committed entries are the same everywhere, and were not truncated as far as the logs show it.
+/// and term are equal in all logs. Committed entries are the same everywhere, and were not truncated as far as the logs show.
 pub(super) struct RaftLog;
 
 impl Checker for RaftLog {

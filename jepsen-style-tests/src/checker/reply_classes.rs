@@ -34,7 +34,7 @@ impl ReplyClass {
         }
     }
 
-    /// Counts the replies, and reports a violation if they are one.
+    /// Counts the replies, and reports them if this class is a violation.
     pub(super) fn note(self, answers: &LateAnswers, findings: &mut Findings) {
         let what = match self {
             Self::Same => "late answers: the same".to_owned(),
@@ -46,7 +46,7 @@ impl ReplyClass {
                     .example
                     .map_or_else(String::new, |tx| format!(" about {tx}"));
                 let what = format!(
-                    "{} answered {} times {:?} to {}{about}, which arrived {:?}; the transaction's state was {:?}{} ({})",
+                    "{} replied {} times with {:?} to {}{about} (delivery: {:?}); the transaction's state was {:?}{} ({})",
                     answers.to,
                     answers.times,
                     answers.answer.label(),

@@ -267,7 +267,7 @@ impl SyntheticRun {
         self.begin(Call::Query { transaction, node })
     }
 
-    /// Starts a call in a process of its own.
+    /// Starts a call under a new logical process number.
     pub(super) fn begin(&mut self, call: Call) -> OpenCall {
         let process = Process(self.history.events.len() as u32);
         self.push(process, Kind::Invoke, call.clone(), None);

@@ -71,7 +71,7 @@ impl<'a> Attempt<'a> {
         error.is_some_and(|error| error.contains(CLIENT_GONE))
     }
 
-    /// Whether a store refused it because of another transaction's lock.
+    /// Whether a store refused the operation because of another transaction's lock.
     pub(super) fn had_lock_conflict(&self) -> bool {
         let Some(event) = self.completed else { return false };
         let aborted = match &event.answer {
@@ -227,7 +227,7 @@ impl<'a> Transaction<'a> {
             })
     }
 
-    /// The distinct requests under its id. More than one is a mistake of the client.
+    /// The distinct requests under its id. There is more than one only if a client has reused the id.
     pub(super) fn requests(&self) -> Vec<&'a [Step]> {
         let mut requests: Vec<&'a [Step]> = Vec::new();
         for attempt in &self.attempts {
@@ -282,7 +282,7 @@ impl<'a> Transaction<'a> {
 }
 
 impl Observation<'_> {
-    /// The line of the history that shows it.
+    /// The history line of this observation; None unless a client made the observation.
     pub(super) fn event(&self) -> Option<u64> {
         match self.at {
             ObservationSource::Client(event) => Some(event.index),

@@ -1,6 +1,6 @@
 //! Finds the request behind each effect whose transaction id is not in the history.
 //!
-//! A client that submits under an idempotency key learns the transaction's id with its outcome. If no answer arrives, the transaction's
+//! A client that submits under an idempotency key learns the transaction's id only from the answer. If no answer arrives, the transaction's
 //! effects therefore carry an id that the history does not contain. Within its retention a key stands for one transaction, so it explains
 //! at most one such id, and none if an answer reported the key's id. A refused request explains no id.
 

@@ -43,7 +43,7 @@ impl fmt::Display for Caller {
 /// Makes the connections of the harness. Clones share the certificates.
 #[derive(Clone)]
 pub struct Connections {
-    /// A connector with the certificate of each role. None in plain text.
+    /// A connector with the certificate of each role. None if the run uses plain text.
     certified: Option<Arc<BTreeMap<Caller, TlsConnector>>>,
 }
 
@@ -115,7 +115,7 @@ impl Connections {
         match certified.get(caller) {
             Some(connector) => Ok(Arc::new(connector.clone())),
             None => {
-                let problem = format!("the harness has no certificate of {caller}");
+                let problem = format!("the harness has no certificate for {caller}");
                 Err(BadAddress::unusable(address, problem))
             }
         }

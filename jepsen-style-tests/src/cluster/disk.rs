@@ -13,7 +13,7 @@ const PREFIX: &str = "jepsen-";
 /// The sysfs attribute that holds the path of a loop device's image file.
 const BACKING_FILE: &str = "loop/backing_file";
 
-/// A file system of its own: an ext4 image, mounted through a loop device. Dropping it unmounts it; the image remains.
+/// A private file system: an ext4 image, mounted through a loop device. It is unmounted on drop; the image remains.
 #[derive(Debug)]
 pub struct Disk {
     image: PathBuf,
@@ -115,12 +115,12 @@ impl Disk {
             .arg(&self.folder))
     }
 
-    /// Unmounts it. No process may have open files on it.
+    /// Unmounts the disk. No process may have open files on it.
     pub fn unmount(&self) -> io::Result<()> {
         run(Command::new("umount").arg(&self.folder))
     }
 
-    /// Remounts it with an option such as `ro` or `rw`, while processes use it.
+    /// Remounts the disk with an option such as `ro` or `rw`, while processes use it.
     pub fn remount(&self, option: &str) -> io::Result<()> {
         run(Command::new("mount")
             .args(["-o", &format!("remount,{option}")])

@@ -9,7 +9,6 @@ use unanimo_proto::v1::get_status_reply::Role;
 
 use super::{Cluster, ClusterError, Member};
 
-/// Polling interval.
 const POLL_INTERVAL: Duration = Duration::from_millis(30);
 
 impl Cluster {

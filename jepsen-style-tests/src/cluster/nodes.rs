@@ -1,4 +1,4 @@
-//! Commands of an operator to the processes: membership changes, leadership transfers and restarts.
+//! Operator commands: membership changes, leadership transfers and restarts.
 
 use std::process::ExitStatus;
 use std::time::Duration;
@@ -117,8 +117,8 @@ impl Cluster {
         }
     }
 
-    /// Transfers leadership to another node, as an operator does, and waits until it leads. Retries if the command is lost
-    /// and the old leader stays.
+    /// Transfers leadership to another node, as an operator does, and waits until that node is the leader. Retries if the command is lost
+    /// and the leader does not change.
     pub async fn transfer_leader(&self, to: u64) -> Result<GetStatusReply, ClusterError> {
         let deadline = Instant::now() + TRANSFER_TIMEOUT;
         loop {
@@ -136,7 +136,7 @@ impl Cluster {
             }
             if Instant::now() >= deadline {
                 return Err(ClusterError::TimedOut {
-                    what: format!("the leadership of {}", Member::Coordinator(to)),
+                    what: format!("the leadership transfer to {}", Member::Coordinator(to)),
                     within: TRANSFER_TIMEOUT,
                 });
             }

@@ -24,7 +24,7 @@ use crate::network::Network;
 use crate::random::Seed;
 
 /// The processes of a run. Dropping the cluster kills them, waits for their exit, unmounts their disks and removes their network.
-// Fields are dropped in this order.
+// Field order is drop order: the processes have to exit before their disks are unmounted and their network is removed.
 pub struct Cluster {
     pub(super) layout: Layout,
     pub(super) processes: Processes<Member>,
@@ -40,7 +40,7 @@ pub struct Cluster {
     excused_exits: BTreeMap<Member, bool>,
     pub(super) executable: PathBuf,
     pub(super) settings: Settings,
-    /// None in plain text.
+    /// None if the run uses plain text.
     pub(super) certificates: Option<Certificates>,
     connections: Connections,
     pub(super) databases: BTreeMap<Member, Database>,
@@ -309,7 +309,7 @@ impl Cluster {
         Ok(self.processes.kill_together(members)?)
     }
 
-    /// Records that the cause of a fault was just removed. The last call counts.
+    /// Records that the cause of a fault was just removed. Overwrites any earlier time.
     pub fn note_healed(&mut self) {
         self.healed = Some(std::time::Instant::now());
     }
@@ -360,7 +360,7 @@ impl Cluster {
         Ok(self.processes.terminate(member)?)
     }
 
-    /// Waits for the exit of a process that was terminated or is expected to fail. It can be restarted.
+    /// Waits for the exit of a process that was terminated or is expected to fail. The process can then be restarted.
     pub async fn wait_for_exit(
         &mut self,
         member: Member,

@@ -12,7 +12,7 @@ use super::{Caller, Cluster, ClusterError, Member};
 use crate::wire;
 use crate::wire::store_client::StoreClient;
 
-/// Timeout of one query, which includes a new connection.
+/// Timeout of one query, including the time to connect.
 pub(super) const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Cluster {
@@ -55,7 +55,7 @@ impl Cluster {
             Member::Participant(number) => self.store_status(number).await?.wall_clock_unix_ms,
         };
         let (reported, answered) = (i64::try_from(reported).ok()?, now_unix_ms()?);
-        // Both times are truncated to whole milliseconds.
+        // Widens the range by 1 ms at each end, because the readings are truncated to whole milliseconds.
         Some(
             reported.saturating_sub(answered).saturating_sub(1)
                 ..=reported.saturating_sub(asked).saturating_add(1),

@@ -13,8 +13,8 @@ use crate::random::Seed;
 
 /// The network of the processes.
 pub enum Topology {
-    /// The loopback interface: each process has a port of its own behind a proxy at another port. Needs no privileges; supports
-    /// faults of links, not of packets. Each proxy reserves its process's port during restarts.
+    /// The loopback interface: each process has a port of its own behind a proxy at another port. Needs no privileges; supports link
+    /// faults, but not packet faults. Each proxy reserves its process's port during restarts.
     Loopback(Network),
     /// A network namespace for each process, and one for the clients. Needs root.
     Namespaces(Network),

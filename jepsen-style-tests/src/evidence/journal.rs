@@ -15,15 +15,9 @@ use crate::history::{Answer, Tx};
 /// A journal cannot be used as evidence.
 #[derive(Debug, Error)]
 pub(crate) enum JournalError {
-    /// Its folder cannot be read.
     #[error("cannot read {}: {source}", path.display())]
-    Folder {
-        /// What could not be read.
-        path: PathBuf,
-        /// The error that the operating system reported.
-        source: io::Error,
-    },
-    /// It cannot be opened, or has a malformed record.
+    Folder { path: PathBuf, source: io::Error },
+    /// The journal cannot be opened, or has a malformed record.
     #[error("cannot read the journal: {0}")]
     Open(#[from] OpenError),
 }

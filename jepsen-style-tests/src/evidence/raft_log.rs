@@ -26,9 +26,9 @@ pub(super) struct NodeLog {
     committed: u64,
     /// The highest index that was recorded as committed while this log contained its entry.
     present: u64,
-    /// The candidates it voted for, by term.
+    /// The candidates that the node voted for, by term.
     granted: BTreeMap<u64, BTreeSet<u64>>,
-    /// The leaders it followed, by term. They may differ from the candidates it voted for.
+    /// The leaders that the node followed, by term. They may differ from the candidates it voted for.
     followed: BTreeMap<u64, BTreeSet<u64>>,
     found: LogEvidence,
 }
@@ -359,7 +359,7 @@ mod tests {
         assert_eq!(
             log_cut.found.uncovered,
             Vec::<String>::new(),
-            "the truncation record carries the vote"
+            "the vote in the truncation record must cover later entries"
         );
         let purge = Record::Purge(Purge {
             vote: Some(Vote {

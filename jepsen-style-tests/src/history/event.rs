@@ -149,14 +149,14 @@ pub enum Answer {
     Committed,
     /// Aborted, with the reason.
     Aborted(String),
-    /// A query: this node has no decision yet.
+    /// Queries only: the node has no decision yet.
     Undecided,
-    /// A query: the retention has expired.
+    /// Queries only: the transaction's retention has expired.
     Expired,
 }
 
 impl Action {
-    /// A read before its completion.
+    /// A read without values, as it appears in an invocation.
     pub fn read() -> Self {
         Self::Read {
             number: None,

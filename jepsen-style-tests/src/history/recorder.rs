@@ -141,7 +141,7 @@ impl Recorder {
 
     fn push(&self, process: Process, kind: Kind, call: Call, answer: Option<Answer>, error: Option<String>) {
         let mut state = self.lock();
-        // Under the lock, so that the lines are in the order of their times.
+        // Reads the clock under the lock, so that the lines are in timestamp order.
         let event = Event {
             index: state.events.len() as u64,
             time_ns: u64::try_from(self.started.elapsed().as_nanos()).unwrap_or(u64::MAX),

@@ -32,7 +32,6 @@ const LEFT: &str = "select (select count(*) from unanimo_outbox), (select count(
 pub(super) struct Leftovers {
     /// Messages in the outbox.
     pub(super) outbox: u64,
-    /// Dead letters.
     pub(super) dead_letters: u64,
     /// Transactions in doubt.
     pub(super) prepared: u64,
@@ -41,7 +40,7 @@ pub(super) struct Leftovers {
 /// The result of a run.
 #[derive(Debug, Serialize)]
 pub(super) struct Audit {
-    /// Messages of the load.
+    /// Number of messages that the load generator sent.
     pub(super) messages: u64,
     /// The effects of those messages in all services.
     pub(super) effects: u64,
@@ -57,8 +56,8 @@ pub(super) struct Audit {
 }
 
 impl World {
-    /// Waits until all messages have arrived, and judges their effects. `confirmed` is the number of commits that were confirmed
-    /// to the load.
+    /// Waits until all messages have arrived, and judges their effects. `confirmed` is the number of commits that were confirmed to the
+    /// load generator.
     pub(super) async fn audit(&mut self, confirmed: u64) -> Result<Audit, BoxError> {
         let shop = connect(&self.setup.shop.database).await?;
         self.wait_until_quiet(&shop).await?;
@@ -97,7 +96,7 @@ impl World {
         })
     }
 
-    /// Waits until all messages have taken effect. A timeout is no error, because the audit reports what is missing.
+    /// Waits until all messages have taken effect. A timeout is not an error, because the audit reports what is missing.
     async fn wait_until_quiet(&mut self, shop: &PostgresConnection) -> Result<(), BoxError> {
         retry_dead_letters(&self.setup.shop.database).await?;
         let deadline = Instant::now() + ARRIVAL_TIMEOUT;
@@ -116,8 +115,8 @@ impl World {
     }
 }
 
-/// Retries the dead letters, as an operator does after an outage. Otherwise the backoff after a seventh failure is seven minutes, and the
-/// audit would count the message and all later messages of its key as lost.
+/// Retries the dead letters, as an operator does after an outage. The backoff after a seventh failure is seven minutes, so without this
+/// retry the audit would count the message and all later messages of its key as lost.
 async fn retry_dead_letters(database: &str) -> Result<(), BoxError> {
     let letters = DeadLetters::new(PostgresConnector::new(database, None).await?);
     for letter in letters.list(0, u16::MAX).await? {

@@ -89,7 +89,7 @@ impl Broker {
                 let connection = Connection::connect(url, ConnectionProperties::default()).await?;
                 let channel = connection.create_channel().await?;
                 let mut arguments = FieldTable::default();
-                // Without this argument two consumers would share the messages of a key, and its order would be lost.
+                // Without this argument two consumers would share the messages of a key, which breaks per-key ordering.
                 arguments.insert("x-single-active-consumer".into(), AMQPValue::Boolean(true));
                 for topic in topics {
                     let (options, arguments) = (QueueDeclareOptions::durable(), arguments.clone());
@@ -107,7 +107,7 @@ impl Broker {
                     jetstream.create_stream(config).await?;
                 }
             }
-            // The first message creates its stream.
+            // Redis creates a stream when its first message arrives.
             Self::Redis => {}
             Self::Kafka => {
                 let admin = Kafka::builder(url).connect().await?.admin();

@@ -166,7 +166,7 @@ impl Shop {
         Ok(())
     }
 
-    /// Handles an order by a transaction over both services.
+    /// Handles an order in a distributed transaction across both services.
     async fn ship(&self, message: &Message) -> Result<(), BoxError> {
         let order = Order::of(message)?;
         let take = Operation::new(serde_json::to_vec(&order)?);
@@ -193,7 +193,7 @@ impl Shop {
         }
     }
 
-    /// Handles a shipment by an SQL transaction.
+    /// Handles a shipment in an SQL transaction.
     async fn bill(&self, message: &Message) -> Result<(), BoxError> {
         let order = Order::of(message)?;
         let mut lease = self.begin().await?;

@@ -5,7 +5,7 @@ use std::ops::AddAssign;
 
 use serde::Serialize;
 
-/// Violations in the effects of messages. All are zero if each message has had one effect, in the order of its key.
+/// Violations in the effects of messages. All are zero if each message has had one effect, in per-key order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub(super) struct Violations {
     /// Effects that are missing.

@@ -140,7 +140,10 @@ mod tests {
         {
             assert_eq!(report(true, violations, 0).holds(), with_inbox);
             assert_eq!(report(false, violations, 0).holds(), without_inbox);
-            assert!(!report(true, violations, 1).holds(), "a message is left");
+            assert!(
+                !report(true, violations, 1).holds(),
+                "a leftover message must fail the run"
+            );
         }
         let report = report(true, twice, 0);
         let json = serde_json::to_value(&report).unwrap();

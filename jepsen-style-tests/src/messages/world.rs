@@ -47,7 +47,7 @@ create trigger record_error after insert on unanimo_blocked_keys for each row ex
 const STOCK_TABLES: &str = "create table taken (arrival bigint generated always as identity, key text not null, number bigint not null)";
 
 /// The processes of a run. Dropping the value kills them, and waits for their exit.
-// Fields are dropped in this order.
+// Field order is drop order: the services exit before the servers that they use, and their ports are released last.
 pub(super) struct World {
     pub(super) setup: Setup,
     pub(super) processes: Processes<Role>,

@@ -105,6 +105,10 @@ impl Detector {
         executable: &Path,
         folder: &Path,
     ) -> std::io::Result<DetectorOutcome> {
+        // An earlier campaign may have left its result and its cluster's data here.
+        if folder.exists() {
+            std::fs::remove_dir_all(folder)?;
+        }
         std::fs::create_dir_all(folder)?;
         match self {
             Self::Run { workload, nemesis } => {
@@ -255,7 +259,7 @@ fn judge(mutant: Option<Mutant>, result: &Value) -> DetectorOutcome {
     match result["verdict"].as_str() {
         Some("valid") => DetectorOutcome::Escaped,
         Some("invalid") if let Some(kinds) = conclusive_violations(result) => DetectorOutcome::Caught(kinds),
-        // A fault without evidence catches only M30, the bug that is planted in the fault injection itself.
+        // A fault that left no evidence counts as a catch only for M30, the bug that is planted in the fault injection itself.
         _ if mutant == Some(Mutant::M30) && !missing.is_empty() => {
             DetectorOutcome::Caught(format!("faults_missing: {}", missing.join(", ")))
         }
@@ -282,7 +286,7 @@ const LIVENESS_CHECKERS: [&str; 3] = ["in-doubt", "availability", "non-trivialit
 
 /// The violations of an invalid run; None if a problem of the harness may explain them.
 ///
-/// A problem of the harness may look like a violation. An unexpected exit is the product's problem, so it does not void the run. But the
+/// A harness failure may look like a violation. An unexpected exit is a failure of the product, so it does not void the run. But the
 /// exit makes other processes wait, so the findings of `LIVENESS_CHECKERS` count only if no fault had affected the exited process.
 fn conclusive_violations(result: &Value) -> Option<String> {
     let list = |value: &Value| value.as_array().cloned().unwrap_or_default();
@@ -418,5 +422,17 @@ mod tests {
         tokio::time::timeout(Duration::from_secs(60), ended)
             .await
             .unwrap();
+    }
+
+    #[tokio::test]
+    async fn the_result_of_an_earlier_campaign_catches_nothing() {
+        let folder = tempfile::tempdir().unwrap();
+        let findings = json!({ "checker": "agreement", "violations": [{ "kind": "two_decisions" }] });
+        let earlier = json!({ "verdict": "invalid", "findings": [findings] });
+        std::fs::write(folder.path().join("result.json"), earlier.to_string()).unwrap();
+        let detector = Detector::run("bank", "none");
+        let crashed = detector.attempt(Some(Mutant::M1), 1, Path::new("false"), folder.path());
+        let outcome = crashed.await.unwrap();
+        assert!(matches!(outcome, DetectorOutcome::Unclear(_)), "{outcome:?}");
     }
 }

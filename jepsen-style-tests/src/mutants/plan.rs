@@ -40,7 +40,7 @@ pub(super) fn of(mutant: Mutant) -> Vec<Detector> {
         Mutant::M16 => vec![transcripts("promise_of_an_earlier_generation")],
         Mutant::M17 => vec![bank("kill-participant")],
         Mutant::M18 => vec![bank("kill-leader")],
-        // Locks are missing only for the milliseconds until an inquiry is answered, which a run hardly notices.
+        // Locks are missing only for the milliseconds until an inquiry is answered, so a run rarely detects the bug.
         Mutant::M19 => vec![Detector::test("unanimo-participant", "participant", "recovery::")],
         Mutant::M20 => vec![
             bank("bit-flip"),
@@ -51,7 +51,7 @@ pub(super) fn of(mutant: Mutant) -> Vec<Detector> {
             Detector::run("keys", "kill-leader"),
             coordinator("concurrent_duplicates"),
         ],
-        // A participant votes No after a Yes only if it has lost the prepare, which it never does.
+        // No run triggers this bug: it needs a No after a Yes, which only a participant that has lost its prepare would send.
         Mutant::M23 => vec![Detector::test("unanimo-core", "tally", "")],
         Mutant::M24 => vec![bank("pause-leader,kill-leader")],
         Mutant::M25 => vec![bank("old-copy-participant"), transcripts("registration")],

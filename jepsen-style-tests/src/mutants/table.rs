@@ -36,7 +36,7 @@ pub struct MutantRow {
     pub caught_by: Option<String>,
     /// Number of attempts.
     pub attempts: u64,
-    /// Duration.
+    /// Total duration of all attempts.
     pub seconds: u64,
     /// Why the detector was skipped, or why its result is inconclusive.
     pub note: Option<String>,

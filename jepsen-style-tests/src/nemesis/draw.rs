@@ -8,7 +8,7 @@ use crate::random::Seed;
 /// Average duration of a fault, including the pause before it.
 const TURN_SECONDS: u64 = 6;
 
-/// A random choice of faults: as many as fit into the time, in random order.
+/// A random choice of faults: as many as fit into `seconds`, in random order.
 ///
 /// Consecutive runs (all `workloads` with one seed, then all with the next) cycle through the faults, so that a few runs suffice to cover
 /// all of them. `workload` is the index of this run's workload.

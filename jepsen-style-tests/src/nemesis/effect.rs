@@ -1,4 +1,4 @@
-//! What a fault has observed of its own effect.
+//! The evidence that a fault took effect.
 //!
 //! Checkers judge the typed [`Response`], because a description may quote any log line of a process.
 

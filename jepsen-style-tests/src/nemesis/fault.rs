@@ -22,7 +22,7 @@ pub struct InjectedFault {
     pub fault: String,
     /// Nanoseconds since the history began.
     pub begun_ns: u64,
-    /// When it took effect, after the choice of its targets. Absent in results of earlier versions.
+    /// When the fault took effect, which is after its targets were chosen. Absent in results of earlier versions.
     #[serde(default)]
     pub in_force_ns: Option<u64>,
     /// When its cause was removed: processes restarted or resumed, links restored. Recovery time starts here. Absent in results

@@ -31,11 +31,11 @@ enum Shape {
     Ring,
     /// The leader receives, but cannot send.
     OneWay,
-    /// The clients do not reach some of the nodes, including the leader.
+    /// The clients cannot reach some of the nodes, including the leader.
     Clients,
     /// A participant is partitioned from all hosts but the clients.
     Participants,
-    /// The leader and the other nodes do not reach each other. Participants and clients reach all.
+    /// The leader and the other nodes cannot reach each other. Participants and clients can reach every node.
     Raft,
     /// The leader is isolated and reconnected periodically, at intervals comparable to an election.
     Flapping,
@@ -187,7 +187,7 @@ impl Shape {
             Self::Ring => {
                 let mut ring: Vec<Host> = nodes.difference(&alone).copied().collect();
                 ring.shuffle(random);
-                // An open ring is cut between its first and its last host. The leader is the first, because a cut between two
+                // A ring of three is cut between its first and its last host. The leader is the first, because a cut between two
                 // followers has hardly any effect.
                 ring.insert(0, node(leader));
                 (not_neighbours(&ring), format!("a ring of {}", names(&ring)))

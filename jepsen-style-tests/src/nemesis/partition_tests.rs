@@ -11,7 +11,7 @@ fn links(shape: Shape, nodes: u64, seed: u64) -> (BTreeSet<Link>, String) {
     };
     let (links, what) = shape.links(layout, 1, &mut Seed(seed).stream("schedule"));
     let set: BTreeSet<Link> = links.iter().copied().collect();
-    assert_eq!(set.len(), links.len(), "each link once: {what}");
+    assert_eq!(set.len(), links.len(), "duplicate links in the partition: {what}");
     (set, what)
 }
 

@@ -9,13 +9,12 @@ use rand::seq::{IndexedRandom as _, SliceRandom as _};
 use super::NemesisError;
 use crate::cluster::{Cluster, Layout, Member};
 
-/// Timeout of an election.
+/// How long a fault waits for a leader, or for a node's status.
 pub(super) const LEADER_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// The processes that a fault affects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Target {
-    /// The coordinator node that currently leads.
     Leader,
     /// A node other than the leader.
     Follower,
@@ -89,7 +88,6 @@ pub(super) fn process_of(cluster: &Cluster, member: Member) -> Result<u32, Nemes
         .ok_or_else(|| NemesisError::Other(format!("{member} is not running")))
 }
 
-/// Names of processes for descriptions.
 pub(super) fn names(members: &[Member]) -> String {
     let names: Vec<String> = members.iter().map(Member::to_string).collect();
     names.join(" ")

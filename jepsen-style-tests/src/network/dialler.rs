@@ -110,7 +110,7 @@ mod tests {
         let host = Host::Member(Member::Coordinator(1));
         let mut diallers = Diallers::default();
         assert_eq!(diallers.find(from, to, &BTreeMap::new()), None);
-        // The second search finds it among the known processes.
+        // The second search finds the child among the known processes.
         for _ in 0..2 {
             assert_eq!(diallers.find(from, to, &[(host, behind)].into()), Some(host));
             assert_eq!(diallers.processes, [process.id().to_string()].into());

@@ -58,7 +58,7 @@ pub fn unavailable() -> Option<String> {
 
 /// The reason why this machine does not support packet-level faults. None if it does.
 pub fn packets_unavailable() -> Option<String> {
-    unavailable().map(|reason| format!("proxies carry streams and have no packets; {reason}"))
+    unavailable().map(|reason| format!("the TCP proxies cannot inject packet faults; {reason}"))
 }
 
 impl Network {
@@ -119,8 +119,8 @@ impl Network {
         matches!(self.backend, NetworkBackend::Router { .. })
     }
 
-    /// Runs a function in a host's namespace, on a new thread. Its connections and child processes belong to the host. With proxies,
-    /// runs it on this thread.
+    /// Runs a function in a host's namespace, on a new thread. The function's connections and child processes belong to the host. With
+    /// proxies, the function runs on the calling thread.
     pub fn at<T: Send>(&self, host: Host, act: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {
         match &self.backend {
             NetworkBackend::Router { .. } => self.namespace(host)?.inside(act),
@@ -151,7 +151,10 @@ impl Network {
                 }
             }
             NetworkBackend::Proxies(proxies) => {
-                assert!(!rule.affects_packets(), "proxies have no packets: {rule:?}");
+                assert!(
+                    !rule.affects_packets(),
+                    "proxies cannot inject packet faults: {rule:?}"
+                );
                 proxies.set(links, rule);
             }
         }

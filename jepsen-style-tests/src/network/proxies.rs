@@ -112,7 +112,7 @@ impl Drop for Proxies {
     }
 }
 
-/// Each change is atomic, so a panic elsewhere leaves a consistent state.
+/// Ignores lock poisoning: each change is atomic, so a panic elsewhere leaves a consistent state.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

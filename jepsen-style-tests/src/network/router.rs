@@ -22,8 +22,8 @@ const BUFFER: usize = 4096;
 /// Maximum packets taken from one device in a turn, for fairness.
 const MAX_PACKETS_PER_TURN: usize = 64;
 
-/// The thread that forwards packets between namespaces. It sleeps until a packet arrives or is due. Dropping it ends the thread
-/// and its devices.
+/// The thread that forwards packets between namespaces. It sleeps until a packet arrives or is due. Dropping the router ends the thread and
+/// closes its devices.
 pub(super) struct Router {
     traffic: Arc<Mutex<Traffic>>,
     devices: Option<Sender<(Host, SyncDevice)>>,
@@ -80,7 +80,7 @@ impl Drop for Router {
     }
 }
 
-/// Each change is atomic, so a panic elsewhere leaves a consistent state.
+/// Ignores lock poisoning: each change is atomic, so a panic elsewhere leaves a consistent state.
 fn lock(traffic: &Mutex<Traffic>) -> MutexGuard<'_, Traffic> {
     traffic.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -177,7 +177,7 @@ impl RouterThread {
             if let Some(device) = self.devices.get(&to)
                 && let Err(error) = device.send(&packet)
             {
-                // TCP retransmits it, as after a loss in a real network.
+                // TCP retransmits the packet, as after a loss in a real network.
                 tracing::debug!(%to, %error, "packet dropped");
             }
         }

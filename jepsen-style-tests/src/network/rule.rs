@@ -50,7 +50,7 @@ impl Rule {
         }
     }
 
-    /// Whether packets are dropped at this time after the rule's start.
+    /// Whether packets are dropped once the rule has been in force for `after`.
     pub(super) fn is_down(&self, after: Duration) -> bool {
         let flaps_down = self.flapping.is_some_and(|Flapping { down, up }| {
             let cycle = (down + up).as_nanos().max(1);
@@ -59,7 +59,7 @@ impl Rule {
         self.cut || flaps_down
     }
 
-    /// The remaining downtime, at this time after the rule's start. None if the link is cut.
+    /// The remaining downtime once the rule has been in force for `after`. None if the link is cut.
     pub(super) fn down_for(&self, after: Duration) -> Option<Duration> {
         if self.cut {
             return None;

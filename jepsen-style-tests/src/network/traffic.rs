@@ -1,4 +1,4 @@
-//! Decides when each packet is delivered, and how often. Random effects depend only on the seed.
+//! Decides when each packet is delivered, and in how many copies. Random effects depend only on the seed.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
@@ -143,7 +143,7 @@ impl LinkState {
         }
     }
 
-    /// Moves a delivery time behind that of earlier packets, or holds the packet back for reordering.
+    /// Delays a packet's delivery so that the link stays FIFO, or holds the packet back for reordering.
     fn schedule(&mut self, due: Instant) -> Instant {
         if let Some(Reordering { share, held }) = self.rule.reordering
             && self.draw_event(share)

@@ -49,7 +49,7 @@ fn without_a_rule_packets_pass_immediately_and_in_order() {
         .map(|(_, packet)| packet[0])
         .collect();
     assert_eq!(order, (0..10).collect::<Vec<u8>>());
-    assert_eq!(traffic.due(), None, "no packet is queued");
+    assert_eq!(traffic.due(), None, "a packet is still queued");
     assert_eq!(
         traffic.counts(link()),
         Counts {
@@ -153,7 +153,7 @@ fn duplicates_are_delivered_twice_and_counted() {
     let counts = traffic.counts(link());
     assert_eq!(order.len() as u64, 200 + counts.duplicated);
     assert!((60..140).contains(&counts.duplicated), "{counts}");
-    assert_eq!(counts.overtaken, 0, "a duplicate does not count as reordered");
+    assert_eq!(counts.overtaken, 0, "a duplicate was counted as reordered");
 }
 
 #[test]
@@ -169,7 +169,7 @@ fn packets_that_are_held_back_count_only_if_overtaken() {
     let (mut busy, start) = traffic(rule);
     send(&mut busy, start, 200);
     let order = deliver_all(&mut busy, start);
-    assert_eq!(order.len(), 200, "no packet is lost");
+    assert_eq!(order.len(), 200, "reordering changed the number of packets");
     assert!(!order.is_sorted());
     let counts = busy.counts(link());
     let mut newest = 0;
@@ -178,7 +178,7 @@ fn packets_that_are_held_back_count_only_if_overtaken() {
         **number < newest
     });
     assert_eq!(counts.overtaken, overtaken.count() as u64);
-    // With sparse packets, held ones are not overtaken.
+    // A held packet is not overtaken if the gap between packets exceeds the hold time.
     let (mut idle, start) = traffic(rule);
     for number in 0..200 {
         idle.arrive(link(), &[number], start + MS * 10 * u32::from(number));

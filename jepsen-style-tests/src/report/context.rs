@@ -39,9 +39,9 @@ pub(super) enum Relation {
 
 /// The name of the plot's file.
 pub(super) const NAME: &str = "first-bad";
-/// Maximum number of operations shown because of their cells.
+/// Maximum number of operations shown for `Relation::SharedCells`.
 const MAX_SHARING: usize = 20;
-/// Maximum number of operations shown because of their transaction.
+/// Maximum number of operations shown for `Relation::SameTransaction`.
 const MAX_NAMED: usize = 20;
 
 /// The first operation that a violation refers to, if any.
@@ -84,7 +84,7 @@ fn transaction((invocation, completion): &(&Event, Option<&Event>)) -> Option<Tx
     completed.or_else(|| invocation.call.transaction())
 }
 
-/// The transactions in a text, in order.
+/// The transaction ids that a text mentions, in order.
 fn named(text: &str) -> Vec<Tx> {
     text.split(|character: char| !character.is_ascii_hexdigit() && character != '-')
         .filter_map(|word| Tx::try_from(word.trim_matches('-').to_owned()).ok())
@@ -102,7 +102,7 @@ fn around<'a>(view: &RunView<'a>, bad: usize, violation: &Violation) -> Vec<Rela
     let is_named = |operation| transaction(operation).is_some_and(|tx| txs.contains(&tx));
     let mut own_cells = cells(&operations[bad]);
     if own_cells.is_empty() {
-        // A query uses the cells of its transaction.
+        // A query has no steps, so it inherits the cells of its transaction.
         let own = operations.iter().filter(|operation| is_named(operation));
         own_cells = own.flat_map(cells).collect();
     }

@@ -39,7 +39,7 @@ pub(super) enum Level {
 
 /// All lines within this time of a fault's start or end are relevant.
 const AROUND_NS: i128 = 1_000_000_000;
-/// Maximum number of lines for each process.
+/// Maximum number of lines for each process and level, so that less severe lines do not crowd out a later panic.
 const MAX_LINES: usize = 150;
 /// Maximum length of a line, in characters.
 const WIDTH: usize = 400;
@@ -76,6 +76,7 @@ fn relevant(
     let (mut lines, mut left_out): (Vec<Line>, u64) = (Vec::new(), 0);
     // The index of the last line of each kind, so that a hundred failed heartbeats become one line.
     let mut known: BTreeMap<String, usize> = BTreeMap::new();
+    let mut counts: BTreeMap<Level, usize> = BTreeMap::new();
     let mut bytes = Vec::new();
     // Not necessarily UTF-8: a killed process may have written half a character.
     while log.read_until(b'\n', &mut bytes)? > 0 {
@@ -89,9 +90,11 @@ fn relevant(
             .get(&shape)
             .copied()
             .filter(|index| is_mergeable(&lines[*index], &line));
+        let count = counts.entry(line.level).or_default();
         match same {
             Some(index) => lines[index].times += 1,
-            None if lines.len() < MAX_LINES => {
+            None if *count < MAX_LINES => {
+                *count += 1;
                 known.insert(shape, lines.len());
                 lines.push(line);
             }
@@ -175,4 +178,18 @@ fn unix_ns(text: &str) -> Option<i128> {
     };
     let days = 365 * year + year / 4 - year / 100 + year / 400 + (153 * month + 2) / 5 + day - 1 - 719_468;
     Some((((days * 24 + hour) * 60 + minute) * 60 + second) * 1_000_000_000 + nanos)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn less_severe_lines_do_not_crowd_out_a_panic() {
+        let noise = "2026-11-21T13:29:52Z INFO started\n2026-11-21T13:29:52Z WARN slow\n";
+        let log = noise.repeat(MAX_LINES + 1) + "thread 'main' panicked\n";
+        let (lines, left_out) = relevant(log.as_bytes(), None, &[]).unwrap();
+        assert_eq!(lines.last().unwrap().text, "thread 'main' panicked");
+        assert_eq!(left_out, 2);
+    }
 }

@@ -51,7 +51,7 @@ pub struct RunResult {
     pub faults: Vec<InjectedFault>,
     /// Planned faults that had no effect, or that this machine does not support.
     pub faults_missing: Vec<String>,
-    /// Problems of the harness. They fail the run.
+    /// Harness errors, unexpected process exits, and a blocked final transaction. Any of them fails the run.
     pub problems: Vec<String>,
 }
 

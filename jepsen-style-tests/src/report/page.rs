@@ -313,7 +313,6 @@ impl Page<'_> {
         page.raw("</table></div>\n");
     }
 
-    /// The results of operations during a fault.
     fn describe_results_during(&self, fault: &InjectedFault) -> String {
         let count = |kind: Kind| {
             let within = |at: u64| at >= fault.begun_ns && at <= fault.ended_ns;

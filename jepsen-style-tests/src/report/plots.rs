@@ -38,14 +38,14 @@ pub(super) fn all(view: &RunView<'_>) -> Vec<Drawing> {
         (
             "in-doubt",
             in_doubt,
-            "Each point is a transaction at one participant: when it promised, and how long it then waited for the \
+            "Each point is a transaction at one participant: when the participant voted Yes, and how long it then waited for the \
              decision, by its own clock, which a fault may have moved."
                 .into(),
         ),
         (
             "timeline",
             timeline::draw,
-            "Each bar is an operation, from invocation to completion. A row holds processes that follow each other: after an \
+            "Each bar is an operation, from invocation to completion. A row holds consecutive processes: after an \
              operation whose outcome is unknown a client continues under a new number."
                 .into(),
         ),

@@ -108,7 +108,7 @@ pub(super) fn cell(step: &Step) -> String {
     format!("{}/{}", step.participant, step.cell)
 }
 
-/// The answer to an operation.
+/// Formats an operation's answer and error.
 pub(super) fn outcome(completion: Option<&Event>) -> String {
     let Some(event) = completion else {
         return "never completed".to_owned();

@@ -24,7 +24,7 @@ const LOCK_TIMEOUT: Duration = Duration::from_millis(500);
 /// Lock timeout of a transaction that waits for an older one. Every deadlock contains such a transaction, so this shorter timeout breaks
 /// the deadlock before the other transactions time out.
 const LOCK_TIMEOUT_OF_YOUNGER: Duration = Duration::from_millis(200);
-/// The reason of a No after a lock timeout.
+/// The reason in a No vote after a lock timeout.
 pub(crate) const LOCKED: &str = "a cell is locked by another transaction";
 /// Entries in one page of a listing.
 const PAGE: usize = 500;
@@ -242,7 +242,7 @@ fn apply_unchecked(mut cell: Cell, step: &Step) -> Cell {
     cell
 }
 
-/// Drop guard: removes a transaction from all lock queues, also when its call is cancelled.
+/// Drop guard: removes a transaction from all lock queues, even if its call is cancelled.
 struct LockQueueGuard<'a>(&'a Cells, TransactionId);
 
 impl Drop for LockQueueGuard<'_> {

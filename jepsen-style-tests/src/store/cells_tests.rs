@@ -141,7 +141,7 @@ fn read() -> Step {
 async fn commit_is_idempotent_across_a_restart() {
     let store = Store::with_account().await;
     let redo = store.promise(tx(2), vec![add(-3), append(7)]).await;
-    assert_eq!(store.account(), 10, "nothing is visible before the commit");
+    assert_eq!(store.account(), 10, "the balance changed before the commit");
     for _ in 0..2 {
         store.cells.commit(tx(2), redo.clone()).await.unwrap();
         assert_eq!((store.account(), store.cells.holding()), (7, 0));
@@ -314,7 +314,7 @@ async fn two_branches_that_lock_one_cell_are_both_restored() {
     let (checkpointer, _writer) = Checkpointer::new(Arc::clone(&table));
     let cells = Cells::new(table, checkpointer);
     let [aborted, promised, other] = [1, 2, 3].map(|n| TransactionId::new(Timestamp::from_unix_ms(n), 0));
-    // Both lock the same cell, as after an abort that released its locks and was not recorded before the restart.
+    // Both restored branches lock the same cell, as after an abort that released its locks and was not recorded before the restart.
     let redo = Bytes::from(Steps { steps: spend(5) }.encode_to_vec());
     cells.restore(aborted, redo.clone()).await.unwrap();
     cells.restore(promised, redo.clone()).await.unwrap();

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use unanimo_core::TransactionId;
 
-/// Read and write locks on cells, with a FIFO queue each to prevent starvation of transactions with many cells. After a restart
+/// Read and write locks on cells, each with a FIFO queue so that transactions with many cells do not starve. After a restart
 /// a cell may have two writers: see [`hold`](Self::hold).
 #[derive(Debug, Default)]
 pub(super) struct Locks {
@@ -150,7 +150,10 @@ mod tests {
         assert!(!locks.take_or_wait(c, "x", LockMode::Write));
         assert!(!locks.take_or_wait(d, "x", LockMode::Read));
         locks.release(a);
-        assert!(locks.waits_for_older(c, "x"), "b precedes c in the queue");
+        assert!(
+            locks.waits_for_older(c, "x"),
+            "c must wait for b, which is older and queued first"
+        );
         assert!(!locks.waits_for_older(b, "x"));
         // b is first, and c precedes d.
         assert!(!locks.take_or_wait(c, "x", LockMode::Write));

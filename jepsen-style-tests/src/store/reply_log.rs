@@ -33,7 +33,7 @@ pub(crate) struct BindingReplies {
 }
 
 impl ReplyLog {
-    /// Appends to this file.
+    /// Opens the file for appending.
     pub(super) fn open(path: &Path) -> io::Result<Self> {
         EventLog::open(path).map(Self)
     }

@@ -8,7 +8,7 @@ use crate::wire::{Cell, Step, step};
 /// Part of the reason in a No vote for an insufficient balance. In the message, the minimum balance follows this text.
 pub(crate) const INSUFFICIENT_BALANCE: &str = "would leave less than";
 
-/// The cell after a step; None if the step only reads. The error is the reason of a No.
+/// The cell after a step; None if the step only reads. An error is the reason for a No vote.
 pub(super) fn apply_step(mut cell: Cell, step: &Step) -> Result<Option<Cell>, String> {
     match &step.action {
         Some(step::Action::Add(add)) => {
@@ -28,7 +28,7 @@ pub(super) fn apply_step(mut cell: Cell, step: &Step) -> Result<Option<Cell>, St
     Ok(Some(cell))
 }
 
-/// Applies steps to the cells that they name, and returns the names of the changed ones. The error is the reason of a No.
+/// Applies steps to the cells that they name, and returns the names of the changed cells. An error is the reason for a No vote.
 pub(super) fn apply_all(
     cells: &mut BTreeMap<String, Cell>,
     steps: &[Step],

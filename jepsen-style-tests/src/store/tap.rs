@@ -94,7 +94,7 @@ impl Tap {
     }
 
     fn state(&self) -> MutexGuard<'_, TapState> {
-        // Each change is atomic, so a panic elsewhere leaves a consistent state.
+        // Ignores lock poisoning: each change is atomic, so a panic elsewhere leaves a consistent state.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -193,7 +193,6 @@ impl TapState {
     }
 }
 
-/// The reply to a held call.
 async fn reply_to_held<A>(silent: bool) -> Result<A, Status> {
     if silent {
         // Never replies, so that the caller times out.
@@ -257,7 +256,7 @@ impl Participant for TappedService {
         self.inner.clone().get_branch(request).await
     }
 
-    /// Passes each call of a stream through the tap, like a unary one.
+    /// Passes each call of a stream through the tap, like a unary call.
     async fn exchange(
         &self,
         request: Request<Streaming<v1::ParticipantCalls>>,
@@ -317,7 +316,7 @@ mod tests {
         assert!(passes(&mut state, "b", "Prepare"));
         assert!(
             !passes(&mut state, "a", "Prepare"),
-            "a retried Prepare is held too"
+            "the retry of a held Prepare was forwarded"
         );
         assert!(!passes(&mut state, "b", "Commit"));
         assert!(passes(&mut state, "b", "Commit"));
@@ -327,7 +326,7 @@ mod tests {
         assert_eq!(
             held,
             ["Prepare", "Prepare", "Commit"],
-            "unanswered calls are kept"
+            "`take` must return the held calls, but no forwarded call that awaits its reply"
         );
         assert!(taken.iter().all(|call| call.held));
     }

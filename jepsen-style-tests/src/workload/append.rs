@@ -20,7 +20,7 @@ const LISTS: u64 = 10;
 pub(super) const MAX_APPENDS: u64 = 32;
 /// Maximum steps of a transaction at one participant.
 const MAX_STEPS: u64 = 2;
-/// Percentage of each kind of operation. The rest is interactive transactions that call each of their participants once.
+/// Percentage of each kind of operation. The rest are interactive transactions that call each of their participants once.
 const ONE_SHOT: u32 = 35;
 const SNAPSHOTS: u32 = 12;
 const REVISITS: u32 = 8;

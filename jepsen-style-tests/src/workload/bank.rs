@@ -15,20 +15,20 @@ use crate::history::{Call, Step, Style};
 
 /// Maximum number of members in a transfer.
 const MAX_MEMBERS: usize = 5;
-/// Percentage of each kind of operation. The rest is one-shot transfers. An audit locks all accounts, so audits are rare.
+/// Percentage of each kind of operation. The rest are one-shot transfers. An audit locks all accounts, so audits are rare.
 const AUDITS: u32 = 1;
 const REFUSED: u32 = 6;
 const LOCAL: u32 = 10;
 const INTERACTIVE: u32 = 12;
 const UNANSWERED: u32 = 2;
 const AFTER_BEGIN: u32 = 1;
-/// In one of this many operations the client disappears, and its locks stay until the deadline. This is kept rare, because those locks
+/// The client crashes in one out of this many operations, and its locks are held until the deadline. This is kept rare, because those locks
 /// block other clients.
 const ONE_LEAVES_LOCKS_IN: u32 = 400;
 /// At the first participant, one in this many choices is forced to the hot account.
 const HOT_IN: u32 = 16;
 
-/// The bank workload. Some transfers exceed every balance, and some clients disappear. The first account of the first participant is the
+/// The bank workload. Some transfers exceed every balance, and some clients crash. The first account of the first participant is the
 /// hot one.
 pub(super) struct Bank;
 

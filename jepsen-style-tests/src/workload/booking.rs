@@ -21,20 +21,20 @@ const CREDIT: i64 = 100;
 const MAX_PRICE: i64 = 10;
 /// Journeys that a client remembers in order to cancel them later.
 const REMEMBERED: usize = 8;
-/// Percentage of each kind of operation. The rest is bookings.
+/// Percentage of each kind of operation. The rest are bookings.
 const AUDITS: u32 = 4;
 const CANCELLED: u32 = 35;
 const UNANSWERED: u32 = 2;
 const AFTER_BEGIN: u32 = 2;
-/// In one of this many operations the client disappears, and its locks stay until the deadline. This is kept rare, because those locks
+/// The client crashes in one out of this many operations, and its locks are held until the deadline. This is kept rare, because those locks
 /// block other clients.
 const ONE_LEAVES_LOCKS_IN: u32 = 200;
 
 /// The booking workload. Sold items are counted in cells of their own, so that every transaction adds up to zero. Some cards have too
-/// little credit, and some clients disappear.
+/// little credit, and some clients crash.
 pub(super) struct Booking;
 
-/// The participants of seats, rooms and cards. With fewer than three participants, some have several roles.
+/// The participants that store the seats, rooms and cards. With fewer than three participants, some have several roles.
 #[derive(Clone)]
 struct Parts {
     seats: String,

@@ -69,7 +69,6 @@ pub enum ExecutorError {
     Key(#[from] unanimo_core::KeyError),
 }
 
-/// The result of an operation.
 pub(super) enum Outcome {
     Ok(Answer),
     Fail(Option<Answer>, String),
@@ -126,8 +125,8 @@ impl Executor {
         Ok(())
     }
 
-    /// Executes the next operations of a client. Returns the logical process under which the history records its next operation; this
-    /// changes after an unknown outcome.
+    /// Executes the next operations of a client. Returns the logical process under which the history records the client's next operation: a
+    /// new process after an unknown outcome.
     pub async fn turn(&self, process: Process, work: &mut dyn Work) -> Process {
         match work.next() {
             Request::One(request) => {
@@ -157,13 +156,25 @@ impl Executor {
             tokio::time::sleep(request.after).await;
         }
         let mut call = request.call;
+        if let Call::Query { node, .. } = &mut call {
+            *node = self.current_node(*node);
+        }
+        let through = request.through.map(|node| self.current_node(node));
         let pending = self.recorder.invoke(process, call.clone());
-        let outcome = match self.dispatch(&mut call, request.through, request.crash).await {
+        let outcome = match self.dispatch(&mut call, through, request.crash).await {
             Ok(outcome) => outcome,
             // Refused locally, before anything was sent.
             Err(error) => Outcome::Fail(None, error.to_string()),
         };
         self.record_outcome(process, pending, call, outcome)
+    }
+
+    /// This node, or the one that has replaced it: workloads know only the initial ids. Each replacement removes the oldest node and takes
+    /// the next id, so the two ids differ by a multiple of the cluster's size.
+    fn current_node(&self, node: u64) -> u64 {
+        let size = self.nodes.len() as u64;
+        let mut ids = self.nodes.keys().copied();
+        ids.find(|id| id % size == node % size).unwrap_or(node)
     }
 
     fn record_outcome(

@@ -1,4 +1,4 @@
-//! Executes interactive transactions, including those whose clients disappear.
+//! Executes interactive transactions, including those whose clients crash.
 
 use std::time::Duration;
 
@@ -13,13 +13,13 @@ use crate::wire::store_client::StoreClient;
 
 /// Divides the operation timeout to give an interactive transaction's deadline: 5 s for a timeout of 10 s.
 const DEADLINE_DIVISOR: u32 = 2;
-/// Deadline of a transaction whose client disappears: other clients wait for its locks until then.
+/// Deadline of a transaction whose client crashes. Short, because other clients wait for its locks until then.
 const ABANDONED_DEADLINE: Duration = Duration::from_millis(500);
 /// Divides the operation timeout to give the timeout of one call to a participant: 2 s for a timeout of 10 s.
 const CALL_DIVISOR: u32 = 5;
 
 impl Executor {
-    /// Executes `Begin`, the calls and `Commit`, or the part before the client disappears.
+    /// Executes `Begin`, the calls and `Commit`, or the part before the client crashes.
     pub(super) async fn interact(
         &self,
         transaction: &mut Option<Tx>,

@@ -16,7 +16,7 @@ use crate::history::{Call, Step, Style};
 
 /// Keys that a client remembers in order to reuse them.
 const REMEMBERED: usize = 16;
-/// Percentage of each kind of operation. The rest sends two identical requests concurrently under a new key.
+/// Percentage of each kind of operation. The rest send two identical requests concurrently under a new key.
 const SINGLE: u32 = 15;
 const RETRY: u32 = 25;
 const MISMATCH: u32 = 8;
@@ -78,7 +78,7 @@ impl Work for Payer {
         }
         if choice.is(CONCURRENT_MISMATCH) {
             let (key, steps) = self.take_key();
-            // The winner is unknown, so the key is not remembered.
+            // Either request may claim the key, so the key is not remembered.
             self.known.pop_back();
             let other = self.other_than(&steps);
             return self.through_different_nodes([keyed(key.clone(), steps), keyed(key, other)]);
@@ -125,7 +125,7 @@ impl Payer {
         self.known[index].clone()
     }
 
-    /// The same transfer with another amount.
+    /// The same transfer with a different amount.
     fn other_than(&mut self, steps: &[Step]) -> Vec<Step> {
         let accounts: Vec<_> = steps
             .iter()

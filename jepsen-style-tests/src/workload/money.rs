@@ -33,12 +33,12 @@ pub(super) fn opening(layout: Layout) -> Vec<Step> {
         .collect()
 }
 
-/// An amount that most accounts have.
+/// An amount that most balances cover.
 pub(super) fn amount(random: &mut StdRng) -> i64 {
     random.random_range(1..=MAX_AMOUNT)
 }
 
-/// An amount that no account has: the payer's participant votes No.
+/// An amount that no balance covers: the payer's participant votes No.
 pub(super) fn too_much(random: &mut StdRng) -> i64 {
     TOO_MUCH + amount(random)
 }

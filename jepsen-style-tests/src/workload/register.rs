@@ -18,7 +18,7 @@ use crate::history::{Answer, Call, Step, Style, Tx};
 
 /// Transactions that a client remembers in order to query them later.
 const REMEMBERED: usize = 16;
-/// Percentage of each kind of operation. The rest is new transactions with concurrent queries.
+/// Percentage of each kind of operation. The rest are new transactions with concurrent queries.
 const LATE_QUERY: u32 = 15;
 const RETRY: u32 = 7;
 const MISMATCH: u32 = 2;

@@ -1,4 +1,4 @@
-//! Requests of a workload, with their timing, their node, and the point at which a client disappears.
+//! Requests of a workload, with their timing, their node, and the point at which a client crashes.
 
 use std::time::Duration;
 
@@ -23,11 +23,11 @@ pub struct ClientRequest {
     /// The coordinator node for the first attempt of a one-shot transaction. Others are used only if it does not answer,
     /// has no leader, or is overloaded.
     pub through: Option<u64>,
-    /// The point at which the client disappears, if it does.
+    /// The point at which the client crashes, if it does.
     pub crash: Option<ClientCrash>,
 }
 
-/// A point at which a client disappears, as in a crash.
+/// A point at which a client simulates a crash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClientCrash {
     /// After `Begin` of an interactive transaction, before any participant has joined.
@@ -51,7 +51,7 @@ impl ClientRequest {
         self
     }
 
-    /// Makes the client disappear at this point.
+    /// Makes the client crash at this point.
     pub fn crash(mut self, crash: ClientCrash) -> Self {
         self.crash = Some(crash);
         self

@@ -16,7 +16,7 @@ use crate::SERIAL;
 /// The faults that only the run without data folders injects. The run with folders injects the remaining faults. Split this way, the two
 /// runs take only slightly longer than a single run with all faults.
 const WITHOUT_FOLDERS: [&str; 3] = ["database-connections", "database-user", "database-disk-full"];
-/// The faults of both runs, because a shared journal handles them differently.
+/// The faults that both runs inject, because a shared journal handles them differently.
 const IN_BOTH: [&str; 2] = ["database-rollback", "database-kill"];
 
 /// Violations of time limits. CPU starvation may cause them.
@@ -50,7 +50,7 @@ async fn run_bank(
             result.faults
         );
     }
-    unreachable!("the attempts are limited")
+    unreachable!("the last attempt returns or panics")
 }
 
 async fn run_once(folder: &Path, is_selected: fn(&str) -> bool, without_folders: bool) -> RunResult {

@@ -40,7 +40,7 @@ async fn inject(mut cluster: Cluster, folder: &Path, names: &[&str], seed: u64) 
             let evidence = fault.end(&mut cluster).await.unwrap();
             println!("{name}: {what}: {evidence:?}");
             recover(&mut cluster).await;
-            // The affected process may have been idle.
+            // Repeats a fault that left no evidence, because the affected process may have been idle.
             if evidence.is_some() || !may_pass_unnoticed || Instant::now() > deadline {
                 break (what, evidence);
             }

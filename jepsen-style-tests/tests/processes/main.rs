@@ -1,9 +1,9 @@
 //! Faults of processes, limits, clocks, membership and disks on a real cluster. Each has to take effect, report evidence, and leave a
-//! healthy cluster. A fault without an effect has to report no evidence.
+//! healthy cluster. A fault without an effect must not report evidence.
 //!
 //! A fault that the machine does not support fails its test, because a skipped test looks like a pass.
 
-// In tests a panic is the report.
+// Tests report failures by panicking.
 #![allow(clippy::unwrap_used)]
 
 mod databases;
@@ -196,8 +196,14 @@ async fn clients_and_participants_continue_after_every_node_was_replaced() {
     assert_eq!(cluster.former(), former);
     assert!(former.iter().all(|member| cluster.process(*member).is_none()));
     executor.refresh_membership().unwrap();
-    let (_, _, answer) = executor.perform(recorder.new_process(), deposit()).await;
+    let (_, call, answer) = executor.perform(recorder.new_process(), deposit()).await;
     assert_eq!(answer, Some(Answer::Committed));
+    let transaction = call.transaction().unwrap();
+    let query = |node| Call::Query { transaction, node };
+    for node in LAYOUT.nodes() {
+        let (_, sent, _) = executor.perform(recorder.new_process(), query(node)).await;
+        assert_eq!(sent, query(node + 3));
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -237,4 +243,19 @@ async fn a_fault_without_an_effect_has_no_evidence() {
     }
     assert_eq!(clock.end(&mut cluster).await.unwrap(), None);
     cluster.wait_until_healthy(TIMEOUT).await.unwrap();
+}
+
+#[test]
+fn an_unknown_name_beside_all_is_refused() {
+    // Passes a file as `--folder`, so that no cluster starts even if the command wrongly accepts the name.
+    let file = tempfile::NamedTempFile::new().unwrap();
+    for flag in ["--nemesis", "--workload"] {
+        let output = std::process::Command::new(env!("CARGO_BIN_EXE_jepsen-style-tests"))
+            .args(["soak", "--minutes", "0", flag, "all,typo", "--folder"])
+            .arg(file.path())
+            .output()
+            .unwrap();
+        let error = String::from_utf8_lossy(&output.stderr);
+        assert!(error.contains("\"typo\""), "{flag}: {error}");
+    }
 }

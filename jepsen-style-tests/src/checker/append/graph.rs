@@ -36,7 +36,7 @@ pub(super) struct Graph {
     pub(super) steps: u64,
 }
 
-/// A set of kinds to follow.
+/// The kinds of edges that a search follows.
 pub(super) type DependencyKinds<'a> = &'a [DependencyKind];
 
 impl Graph {

@@ -246,7 +246,7 @@ impl<'a> Lists<'a> {
                 read.values
             );
             findings.violate("incompatible_order", what, line);
-            // `judge_order` checked only the list's order for aborted values. This read diverges from it, so it needs its own check.
+            // `judge_order` checked only the list's order for aborted values. A read that diverges from that order needs its own check.
             for value in read.values {
                 if let Some(writer) = self.writer(read.list, *value)
                     && self.txns[writer as usize].outcome == LikelyOutcome::Aborted
@@ -305,7 +305,7 @@ impl<'a> Lists<'a> {
                 findings.count("appends", 1);
                 if !self.ended.contains(&(*list, *value)) {
                     let what = format!(
-                        "{txn} appended {value} to {}, which ends as {end:?}",
+                        "{txn} appended {value} to {}, whose final value is {end:?}",
                         self.name(*list)
                     );
                     findings.violate("lost_append", what, Some(txn.line));
@@ -321,7 +321,6 @@ impl<'a> Lists<'a> {
     }
 }
 
-/// Numbers the lists.
 trait ListNumbering<'a> {
     fn number(&mut self, step: &'a Step, known: &mut BTreeMap<(&'a str, &'a str), u32>) -> u32;
 }

@@ -2,7 +2,7 @@
 //! what each reader has seen.
 //!
 //! The order of each list implies dependencies between transactions: ww (appended next), wr (read an append), rw (did not see
-//! an append). A transaction that completed before another started precedes it, too (real time). The stores promise strict
+//! an append). A real-time edge orders two transactions if the first completed before the second started. The stores promise strict
 //! serializability, so the graph must have no cycle. A cycle is named after its kinds of edges: G0 has only ww, G1c also has wr, G-single
 //! has one rw, and G2 has several. A name gets the suffix `-realtime` if the cycle needs a real-time edge. The checker reports one cycle of
 //! the worst kind for each strongly connected component, and describes its edges.
@@ -192,8 +192,7 @@ fn search(graph: &mut Graph, lists: &Lists<'_>, findings: &mut Findings) {
         return;
     }
     // The step budget that all calls of `find_single_rw_cycle` share.
-    let budget = 4 * graph.len() as u64;
-    let step_limit = graph.steps + budget;
+    let mut budget = 4 * graph.len() as u64;
     let mut named = vec![false; lists.txns.len()];
     for (name, follow) in NAMES {
         for component in graph.components(follow) {
@@ -202,7 +201,7 @@ fn search(graph: &mut Graph, lists: &Lists<'_>, findings: &mut Findings) {
                 .copied()
                 .filter(|node| (*node as usize) < named.len())
                 .collect();
-            // A cycle in this component was already reported under a worse name.
+            // A cycle in this component was already reported as a more severe anomaly.
             if txns.iter().any(|node| named[*node as usize]) {
                 continue;
             }
@@ -210,7 +209,9 @@ fn search(graph: &mut Graph, lists: &Lists<'_>, findings: &mut Findings) {
                 named[*node as usize] = true;
             }
             let Some(first) = txns.first() else { continue };
+            let step_limit = graph.steps + budget;
             let single = find_single_rw_cycle(graph, &component, follow, step_limit);
+            budget = step_limit.saturating_sub(graph.steps);
             let path = single
                 .or_else(|| graph.shortest_path(*first, *first, &component, follow, u64::MAX))
                 .unwrap_or_default();

@@ -193,6 +193,20 @@ fn real_time_violations_are_found() {
 }
 
 #[test]
+fn a_stale_read_is_named_beside_a_cycle_with_two_rw_edges() {
+    let mut run = SyntheticRun::new();
+    // Every cycle through the first transaction has two rw edges.
+    let first = run.invoke(Some(tx(1)), vec![append("p1/x", 1), read("p2/y", &[])]);
+    run.ok(Some(tx(2)), vec![append("p2/y", 2)], Answer::Committed);
+    let stale = vec![read("p1/x", &[]), read("p2/y", &[])];
+    run.ok(Some(tx(3)), stale, Answer::Committed);
+    run.complete_ok(first, Answer::Committed);
+    set_final(&mut run, "p1/x", &[1]);
+    set_final(&mut run, "p2/y", &[2]);
+    run.assert(&Append, &["G-single-realtime"]);
+}
+
+#[test]
 fn a_transaction_without_an_answer_may_take_effect_at_any_time() {
     let mut run = SyntheticRun::new();
     run.info(Some(tx(1)), vec![append("p1/x", 1)]);

@@ -85,7 +85,7 @@ impl Database {
                     };
                     match self.query(&format!("rollback prepared '{gid}'")) {
                         Ok(_) => return Ok(true),
-                        // The participant may be committing the transaction.
+                        // Retries until the deadline, because the rollback fails while the participant is committing the transaction.
                         Err(error) if Instant::now() > deadline => return Err(error),
                         Err(_) => {}
                     }
@@ -131,7 +131,7 @@ impl Database {
 
     /// The id of a prepared transaction at MariaDB, as SQL.
     fn xa_id(&self, transaction: TransactionId) -> Result<Option<String>, DatabaseError> {
-        // The server lists ids in hexadecimal digits.
+        // The server lists ids in hexadecimal.
         let bytes = transaction.to_string().into_bytes();
         let name: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
         let rows = self.query("xa recover format = 'SQL'")?;
@@ -195,7 +195,7 @@ async fn query_postgres(url: &str, sql: &str) -> Result<Vec<Row>, QueryError> {
 async fn query_mariadb(url: &str, sql: &str) -> Result<Vec<Row>, QueryError> {
     let mut connection = loop {
         match Conn::from_url(url).await {
-            // Any other client can occupy the connection reserved for administrators, until the server has refused that client.
+            // Retries, because another client's login occupies the slot reserved for administrators until the server refuses it.
             Err(mysql_async::Error::Server(refused)) if refused.code == TOO_MANY_CONNECTIONS => {
                 tokio::time::sleep(RETRY_INTERVAL).await;
             }

@@ -16,7 +16,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 /// Retry delay after a refused connection.
 const RETRY_DELAY: Duration = Duration::from_millis(5);
 
-/// Connections of other programs to a database server, as many as it allows. Dropping it closes them.
+/// Connections of other programs to a database server, up to the server's connection limit. Dropping this value closes them.
 #[derive(Debug)]
 pub struct ForeignConnections {
     close: oneshot::Sender<()>,
@@ -43,7 +43,7 @@ impl ForeignConnections {
                             Some(connection) => held.push(connection),
                             None => {
                                 refused += 1;
-                                // `open` waits for the first refusal only.
+                                // The send fails only after `open`, which waits for the first refusal, has returned.
                                 let _ = refuse.send(());
                                 tokio::time::sleep(RETRY_DELAY).await;
                             }

@@ -29,7 +29,7 @@ pub enum Product {
 }
 
 /// The private database server of a participant. Dropping it kills the server and removes its data; a copy of its log stays.
-// Fields are dropped in this order.
+// Field order is drop order: the server has to exit before its disk is unmounted.
 #[derive(Debug)]
 pub struct Database {
     server: DatabaseServer,

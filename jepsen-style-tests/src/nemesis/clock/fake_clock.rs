@@ -48,7 +48,7 @@ fn library() -> Option<PathBuf> {
 }
 
 impl FakeClock {
-    /// Creates the control file, with the right time.
+    /// Creates the control file, with an offset of zero.
     pub(super) fn new(file: PathBuf) -> io::Result<Self> {
         let clock = Self {
             file,
@@ -80,7 +80,7 @@ impl FakeClock {
         self.processes.push(process);
     }
 
-    /// Replaces the current error of the clock.
+    /// Replaces the clock's current offset or rate.
     pub(super) fn set(&self, wrong: ClockError) -> io::Result<()> {
         let next = self.file.with_extension("next");
         fs::write(&next, wrong.text())?;
@@ -98,7 +98,7 @@ impl ClockError {
     }
 }
 
-/// Formats milliseconds as whole seconds with the sign, also for less than a second: `-0`.
+/// Formats milliseconds as whole seconds with a sign, even below one second: `-0`.
 struct Seconds(i64);
 
 impl std::fmt::Display for Seconds {

@@ -18,8 +18,8 @@ use crate::nemesis::{Fault, FaultEffect, HEALTHY_TIMEOUT, NemesisError};
 /// Maximum attempts to read a process's clock. A slow reply bounds the offset too loosely to prove the fault.
 const READINGS: u32 = 100;
 
-/// Changes the wall clock of a process. The process runs under libfaketime during the fault, with a restart before and after
-/// it; leadership is transferred back to a restarted leader before its clock changes.
+/// Changes the wall clock of a process. The process runs under libfaketime during the fault, so it is restarted before and afterwards. If
+/// the fault targets the leader, leadership is transferred back to that node before its clock changes.
 pub(super) struct Clock {
     what: ClockFault,
     active: Option<WrongClock>,
@@ -296,7 +296,6 @@ impl WrongClock {
     }
 }
 
-/// Formats a range of offsets.
 fn format_offsets(ahead: &RangeInclusive<i64>) -> String {
     format!("{:+} to {:+}", ahead.start(), ahead.end())
 }
@@ -307,7 +306,7 @@ mod tests {
 
     #[test]
     fn latency_is_not_drift_and_the_sign_must_match() {
-        // The clock is right; the reply took 150 ms, before or after the process read it.
+        // The clock is right; the reply took 150 ms, before or after the process read its clock.
         let slow = -150..=0;
         for wrong_by_ms in [100, -100] {
             assert!(!is_wrong(&slow, wrong_by_ms), "{wrong_by_ms}");

@@ -23,7 +23,7 @@ use crate::tap::HoldRequest;
 use crate::wire::store_client::StoreClient;
 use crate::wire::{Add, SettleRequest, Step, Steps, step};
 
-/// Timeout of the transaction, and of all attempts.
+/// Timeout of each submitted transaction, and also the time limit for retries.
 const SUBMIT_TIMEOUT: Duration = Duration::from_secs(60);
 /// Time in which the participant has to report the loss. Disks may stall for ten seconds.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(60);
@@ -225,7 +225,7 @@ async fn commit_and_roll_back(cluster: &mut Cluster, member: Member) -> Result<T
             Decision::Abort(reason) if Instant::now() > deadline => {
                 return Err(other(format!("{transaction} was aborted: {reason}")));
             }
-            // The server may temporarily lack a resource.
+            // Retries, because the database server may temporarily lack a resource.
             Decision::Abort(_) => continue,
         }
         // Cuts the participant's network, because an inquiry could return the decision before the administrator's rollback.
@@ -242,7 +242,9 @@ async fn commit_and_roll_back(cluster: &mut Cluster, member: Member) -> Result<T
         match is_lost? {
             true => return Ok(Tx(transaction)),
             false if Instant::now() > deadline => {
-                return Err(other(format!("{member} has committed {transaction} too early")));
+                return Err(other(format!(
+                    "{member} committed {transaction} before the manual rollback"
+                )));
             }
             false => {}
         }

@@ -1,6 +1,6 @@
 //! Damages a file of a process while it is down. The process may refuse to start and log the reason; the fault then restores the original
-//! files. Or it may serve correct data, because it rebuilds the file or does not read it. If it reads the damaged part later, it may exit
-//! and log the reason then.
+//! files. Or the process may serve correct data, because it rebuilds the file or does not read it. If it reads the damaged part later, it
+//! may exit and log the reason then.
 
 use std::time::Duration;
 
@@ -109,7 +109,7 @@ impl DamagedProcess {
                 why,
                 after_serving: true,
             } if why.starts_with(NO_REASON) => Err(NemesisError::Other(format!(
-                "{member} served with {} damaged, and then ended: {why}",
+                "{member} served with {} damaged, and then exited: {why}",
                 self.damage.file.display()
             ))),
             // The process found the damage after it had served. The original files are not restored, because they lack the branches that it
@@ -139,7 +139,7 @@ impl DamagedProcess {
             StartOutcome::TimedOut => {
                 let last = output.lines().last().unwrap_or("nothing");
                 Err(NemesisError::Other(format!(
-                    "{member} neither serves nor refuses to start; its last log line is: {last}"
+                    "the start of {member} timed out: it neither served nor refused to start; its last log line is: {last}"
                 )))
             }
         }

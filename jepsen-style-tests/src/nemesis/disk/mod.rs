@@ -1,7 +1,7 @@
 //! Disk faults: lost unsynced data, failed syncs, full disks, damaged files, and old copies.
 //!
-//! A process that finds unusable data has to exit with a reason. The faults then restore the right files and restart it. A fault's evidence
-//! contains the process's [`Response`], and quotes each expected panic.
+//! A process that finds unusable data has to log the reason and exit. The fault then restores the original files and restarts the process.
+//! A fault's evidence contains the process's [`Response`], and quotes each expected panic.
 
 mod command;
 mod damage;
@@ -90,7 +90,7 @@ async fn restore_health(cluster: &mut Cluster, allowed: Option<Member>) -> Resul
         match cluster.wait_until_healthy(left).await {
             Ok(()) => return Ok(()),
             Err(error) if Instant::now() >= deadline => return Err(error.into()),
-            // A process has exited.
+            // A process has exited; the next iteration restarts it if the exit is excused.
             Err(_) => {}
         }
     }

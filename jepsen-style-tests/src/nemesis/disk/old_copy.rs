@@ -1,4 +1,4 @@
-//! Replaces data of a process by a copy from some seconds before. The process has to refuse the copy, or the cluster has to refuse the
+//! Replaces a process's data with a copy taken a few seconds earlier. The process has to refuse the copy, or the cluster has to refuse the
 //! process.
 
 use std::io;
@@ -29,7 +29,6 @@ const REFUSALS: [&str; 4] = [
     "the raft log is older than the decision table",
     "the raft log is inconsistent",
 ];
-/// Timeout of a graceful shutdown.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(180);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -122,7 +121,7 @@ impl NodeCopy {
     async fn restart_from_copy(&self, cluster: &mut Cluster) -> Result<Option<FaultEffect>, NemesisError> {
         let member = self.member;
         let now = self.wait_for_progress(cluster).await?;
-        // Stops the process gracefully, so that the node's table is complete.
+        // Stops the process gracefully, so that the node's table on disk has all applied entries.
         cluster.terminate(member)?;
         cluster.wait_for_exit(member, SHUTDOWN_TIMEOUT).await?;
         let newest = FolderCopy::of(cluster, member, part(member)).await;
@@ -261,7 +260,7 @@ async fn progress_of(cluster: &Cluster, member: Member) -> Result<Progress, Neme
         return Ok(Progress::default());
     };
     let status = cluster.wait_for_status(node, LEADER_TIMEOUT).await;
-    let status = status.ok_or_else(|| NemesisError::Other(format!("{member} does not answer")))?;
+    let status = status.ok_or_else(|| NemesisError::Other(format!("status query to {member} timed out")))?;
     Ok(Progress {
         term: status.epoch,
         log: status.last_log_index,
@@ -356,7 +355,7 @@ mod tests {
     #[test]
     fn a_refusal_is_recognised_by_its_log() {
         for known in [
-            "the participant stopped: it runs from an old copy of its data, or a second time: participant p3 at \
+            "the participant stopped: it runs from an old copy of its data, or is running twice: participant p3 at \
              10.77.2.3:7000 starts as g2.2c97 with its journal at @1236, but the cluster has seen g2.21db and @1290",
             "this node's data folder is empty, but the cluster already knows node n3, as 10.77.1.1:7000 reports",
             "the raft log is older than the decision table: its last vote is of term 9, but entry 5473 of term 10 is applied",

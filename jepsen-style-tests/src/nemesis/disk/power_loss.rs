@@ -16,7 +16,6 @@ use crate::cluster::{Cluster, Disk, Member};
 
 /// Name of a canary file that is written without a sync between the kill and the power loss, so its content must be lost afterwards.
 const CANARY: &str = "not-synced";
-/// Size of that file.
 const CANARY_BYTES: usize = 10_000;
 
 struct PowerLoss {
@@ -113,7 +112,7 @@ impl PowerLoss {
             processes.push(process.ok_or_else(|| NemesisError::Other(format!("{member} is not running")))?);
         }
         cluster.kill_together(members)?;
-        // No process is left that could sync the file.
+        // No process is left that could sync the canary.
         for member in members {
             let canary = disk_of(cluster, *member)?.folder().join(CANARY);
             fs::write(&canary, [0xA5; CANARY_BYTES]).map_err(failed(canary.display()))?;

@@ -35,12 +35,11 @@ impl FolderCopy {
         Ok(saved)
     }
 
-    /// The folder with the copy.
     pub(super) fn copied(&self) -> &Path {
         self.copy.path()
     }
 
-    /// Replaces the folder's content by the copy, and syncs it, because the process had synced the original files.
+    /// Replaces the folder's content with the copy, and syncs it, because the process had synced the original files.
     pub(super) async fn restore(&self) -> io::Result<()> {
         clear(&self.folder)?;
         // Not sparse, because the journal's preallocated space must remain writable when the disk is full.

@@ -14,11 +14,11 @@ use crate::nemesis::EXPECTED_PANIC;
 
 /// Timeout for a process to refuse its files, or to serve. Ample for a busy machine, because exceeding it fails the run.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(180);
-/// The prefix of a process's last message, before the reason of its exit.
+/// Prefix of the log line in which a process states why it exits.
 const REASON: &str = "jepsen-style-tests: ";
 /// Placeholder for a process that exited without logging a reason.
 pub(super) const NO_REASON: &str = "no reason";
-/// Part of the log message of a process that serves.
+/// Part of the message that a process logs when it starts serving.
 const SERVING: &str = ": serving ";
 /// The log message of a panic in sled. Tables catch such panics and treat the table as damaged.
 const PANIC: &str = "panicked at";
@@ -28,21 +28,21 @@ const SLED: &str = "/sled-0.34";
 pub(super) struct Start {
     member: Member,
     log: PathBuf,
-    /// The offset in its log at which this start begins.
+    /// The offset in `log` at which this start's output begins.
     from: u64,
 }
 
 pub(super) enum StartOutcome {
-    /// It exited.
+    /// The process exited.
     Refused {
         /// The reason that it logged; otherwise `NO_REASON` and its exit status.
         why: String,
-        /// Whether it had served before.
+        /// Whether the process served between this start and its exit.
         after_serving: bool,
     },
-    /// It serves, and has caught up.
+    /// The process is serving, and has caught up.
     Served,
-    /// It neither exited nor served before the timeout.
+    /// The process neither exited nor served before the timeout.
     TimedOut,
 }
 
@@ -63,7 +63,7 @@ impl Start {
             // repeated short calls would chase a moving target.
             let left = deadline.saturating_duration_since(Instant::now());
             let healthy = cluster.wait_until_healthy(left).await;
-            // Checked first, because a process that exited may have served before.
+            // Checks for an exit before using `healthy`, because the process may have served and then exited.
             if let Some(status) = cluster.exit_status(self.member)? {
                 let output = self.output().map_err(failed(self.log.display()))?;
                 let why = output.lines().rev().find_map(|line| line.strip_prefix(REASON));

@@ -85,7 +85,7 @@ impl Injection {
                 output.trim()
             )));
         }
-        // Its messages about new threads are discarded, so that it never blocks on a full pipe.
+        // Discards strace's messages about new threads, so that strace never blocks on a full pipe.
         tokio::spawn(async move { tokio::io::copy(&mut stderr, &mut tokio::io::sink()).await });
         Ok(Self { strace, log })
     }

@@ -16,7 +16,6 @@ use crate::cluster::{Cluster, Member};
 
 /// Timeout for a process to sync, and to exit after the failure. Ample for a busy machine, because exceeding it fails the run.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(180);
-/// System calls that sync.
 const SYNCS: &str = "fsync,fdatasync,sync_file_range";
 
 struct SyncNemesis {
@@ -49,7 +48,7 @@ pub(super) fn all() -> Vec<Box<dyn Fault>> {
 }
 
 impl SyncFault {
-    /// The affected calls, the tampering in strace's syntax, and the delay.
+    /// The affected system calls, strace's `inject` expression, and the delay.
     fn draw(self, random: &mut StdRng) -> (&'static str, String, Duration) {
         match self {
             Self::Error => {
@@ -133,7 +132,7 @@ impl Fault for SyncNemesis {
                 return Ok(None);
             };
             let FailingSyncs { member, process, .. } = begun;
-            // A failed sync has to end the process. A slow one need not.
+            // The process must exit after a failed sync (fail stop), but need not after a slow one.
             let ended = match self.sync_fault {
                 SyncFault::Error => cluster.wait_for_exit(member, EXIT_TIMEOUT).await.ok(),
                 SyncFault::Stall => cluster.exit_status(member)?,

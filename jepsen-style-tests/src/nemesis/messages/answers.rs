@@ -41,7 +41,6 @@ pub(super) struct MessageAnswer {
     pub(super) answer: Reaction,
 }
 
-/// Counted replies.
 #[derive(Debug, Default)]
 pub(super) struct Answers {
     counted: BTreeMap<Group, (u64, Option<Tx>)>,
@@ -109,7 +108,6 @@ impl Answers {
         })
     }
 
-    /// Adds the counts of another set.
     pub(super) fn merge(&mut self, other: Self) {
         for (group, (more, one)) in other.counted {
             let (times, example) = self.counted.entry(group).or_default();

@@ -62,7 +62,7 @@ impl OtherCluster {
         }
     }
 
-    /// Valid messages for participants and coordinators, with the name of another cluster.
+    /// Messages for participants and coordinators that are valid except for their cluster name.
     async fn envelopes(
         &self,
         cluster: &Cluster,

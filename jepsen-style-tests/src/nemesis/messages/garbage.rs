@@ -31,7 +31,6 @@ const TLS_RECORD: &[u8] = &[22, 3, 1, 4, 0];
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(200);
 /// A protobuf field that declares 127 bytes and has none.
 const TRUNCATED: &[u8] = &[0x0a, 0x7f];
-/// Timeout of the health check.
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(30);
 
 const COORDINATOR: [(&str, &str); 9] = [
@@ -130,7 +129,6 @@ async fn send_garbage(
         Member::Coordinator(_) => &COORDINATOR,
         Member::Participant(_) => &PARTICIPANT,
     };
-    // Slightly larger than the maximum message.
     let oversized = Bytes::from(vec![0; MAX_MESSAGE_BYTES + 1]);
     for (method, path) in methods {
         let channel = channel(cluster, &sender(to, method), to)?;

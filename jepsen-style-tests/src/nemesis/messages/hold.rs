@@ -1,4 +1,4 @@
-//! Holds some calls to a participant and delivers them later in another order: after their transactions have progressed, and possibly after
+//! Holds some calls to a participant and delivers them later out of order: after their transactions have progressed, and possibly after
 //! a restart of the participant.
 
 use std::collections::BTreeSet;
@@ -176,7 +176,7 @@ impl ActiveHold {
                 transactions.insert((recorded.transaction, members_of(prepare)));
             }
         }
-        // The answer does not matter: the message is late in any case.
+        // Ignores the results: the held Prepare arrives late whether or not the abort succeeds.
         let aborts = transactions
             .iter()
             .map(|(transaction, members)| client.abort(transaction.0, members, TIMEOUT));

@@ -40,7 +40,7 @@ pub(super) fn all() -> Vec<Box<dyn Fault>> {
     ]
 }
 
-/// A new connection to a process, in the role `caller`. The process refuses a call in the wrong role without reading its message.
+/// A new connection to a process, authenticated as `caller`. The process refuses a call from the wrong role without reading its message.
 pub(super) fn channel(cluster: &Cluster, caller: &Caller, member: Member) -> Result<Channel, NemesisError> {
     let channel = cluster.channel(caller, member);
     channel.map_err(|error| NemesisError::Other(error.to_string()))

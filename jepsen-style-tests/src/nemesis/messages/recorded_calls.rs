@@ -1,4 +1,4 @@
-//! The calls of coordinators that participants have recorded, and what they reveal about each transaction.
+//! The coordinator calls recorded by the participants' taps, and what they reveal about each transaction.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -76,7 +76,7 @@ pub(super) struct SharedCalls(Arc<Mutex<RecordedCalls>>);
 impl SharedCalls {
     /// Swaps the recorded calls with `call_log`. A fault calls this twice: to borrow the calls and to return them.
     pub(super) fn swap(&self, call_log: &mut RecordedCalls) {
-        // Each swap is atomic, so a panic elsewhere leaves a consistent state.
+        // Ignores lock poisoning: each swap is atomic, so a panic elsewhere leaves a consistent state.
         std::mem::swap(
             &mut *self.0.lock().unwrap_or_else(PoisonError::into_inner),
             call_log,
@@ -104,7 +104,7 @@ pub(super) struct RecordedCalls {
 }
 
 impl RecordedCalls {
-    /// Fetches new calls from the participants. Fails at the first one that does not answer.
+    /// Fetches new calls from the participants. Fails at the first participant that does not answer.
     pub(super) async fn refresh(&mut self, cluster: &Cluster) -> Result<(), NemesisError> {
         for member in participants(cluster) {
             for recorded in take(cluster, member).await? {
@@ -225,12 +225,11 @@ impl RecordedCalls {
     }
 }
 
-/// The members in a Prepare.
 pub(super) fn members_of(prepare: &v1::PrepareRequest) -> Members {
     decode_members("members", prepare.members.as_ref()).unwrap_or_default()
 }
 
-/// Takes the calls that a participant has recorded since the last time.
+/// Drains the recorded calls from a participant's tap.
 pub(super) async fn take(cluster: &Cluster, member: Member) -> Result<Vec<RecordedCall>, NemesisError> {
     let channel = channel(cluster, &Caller::Client, member)?;
     let send = |request| {

@@ -21,7 +21,7 @@ use crate::nemesis::{Fault, FaultEffect, HEALTHY_TIMEOUT, NemesisError};
 const ROUND: usize = 60;
 /// Transactions whose messages are replayed to coordinators in one round.
 const REPLAYED_TRANSACTIONS: usize = 8;
-/// A retention that expires during a run.
+/// A retention short enough for transactions to expire during a run.
 const WINDOW: Duration = Duration::from_secs(20);
 /// Timeout for the first transaction to expire at every participant. Far above [`WINDOW`], because expiry follows cluster time, which
 /// stands still during elections and falls behind on a busy machine.
@@ -72,7 +72,7 @@ impl Replay {
             .collect()
     }
 
-    /// Waits for a recorded Commit to replay. A timeout is no error.
+    /// Waits for a recorded Commit to replay. A timeout is not an error.
     async fn wait_for_commit(&mut self, cluster: &Cluster) -> Result<(), NemesisError> {
         let within = if self.after_forgetting {
             EXPIRY_TIMEOUT
@@ -193,7 +193,7 @@ impl Fault for Replay {
     }
 
     fn draw_duration(&self, random: &mut StdRng) -> Duration {
-        // The fault is complete when `begin` returns; this is the time for its consequences.
+        // The fault is complete when `begin` returns; this pause lets its consequences appear.
         Duration::from_millis(random.random_range(100..500))
     }
 

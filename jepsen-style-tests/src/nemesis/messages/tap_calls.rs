@@ -16,8 +16,8 @@ use crate::nemesis::NemesisError;
 const TIMEOUT: Duration = Duration::from_secs(30);
 const BACKOFF: Duration = Duration::from_millis(50);
 
-/// Sends a message to the tap of `member`, and retries until it is connected. Fails immediately if the process is dead. A message
-/// that may have arrived is not repeated, because `Take` removes the calls that it returns.
+/// Sends a message to the tap of `member`, retrying failed connection attempts. Fails immediately if the process is dead. A message
+/// that may have arrived is not retried, because `Take` removes the calls that it returns.
 pub(super) async fn call_tap<M: Copy, R, F>(
     member: Member,
     message: M,

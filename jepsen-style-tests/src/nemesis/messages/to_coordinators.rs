@@ -21,7 +21,6 @@ use crate::history::Tx;
 use crate::late::{DeliveryKind, KnownOutcome, Reaction};
 use crate::nemesis::NemesisError;
 
-/// A message for a coordinator, with its situation.
 #[derive(Clone)]
 pub(super) struct CoordinatorEnvelope {
     pub(super) about: MessageSituation,
@@ -29,7 +28,6 @@ pub(super) struct CoordinatorEnvelope {
     pub(super) message: CoordinatorMessageKind,
 }
 
-/// The kinds of messages for coordinators.
 #[derive(Clone)]
 pub(super) enum CoordinatorMessageKind {
     Submit(v1::SubmitRequest),

@@ -18,7 +18,6 @@ use crate::late::{DeliveryKind, KnownOutcome, Reaction};
 use crate::nemesis::NemesisError;
 use crate::store::LATE;
 
-/// A message for a participant, with its situation.
 pub(super) struct ParticipantEnvelope {
     pub(super) to: Member,
     pub(super) about: MessageSituation,

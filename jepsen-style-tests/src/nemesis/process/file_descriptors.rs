@@ -1,4 +1,4 @@
-//! Lowers the limit of open files of a process below its current usage. The process may continue or exit; the fault restarts it after an
+//! Lowers a process's open-file limit below its current usage. The process may continue or exit; the fault restarts it after an
 //! exit.
 
 use std::fs;
@@ -118,7 +118,7 @@ impl Fault for FileDescriptors {
 }
 
 impl LimitedProcess {
-    /// Restores the original limit. Returns the evidence if the process still runs.
+    /// Restores the original limit. Returns the evidence if the process is still running.
     async fn lift(&self, cluster: &mut Cluster) -> Result<Option<String>, NemesisError> {
         let Self { member, limit, .. } = *self;
         let current_limit = file_limit(self.process);
@@ -145,8 +145,7 @@ impl LimitedProcess {
         let member = self.member;
         let text = read_log_from(cluster, member, self.log_from)?;
         let Some(reason) = text.lines().rev().find(|line| line.contains(REASON)) else {
-            let what =
-                format!("{member} exited on its own ({ended}), and does not name the limit of open files");
+            let what = format!("{member} exited on its own ({ended}), but its log does not report EMFILE");
             return Err(NemesisError::Other(what));
         };
         let reason: String = reason.trim().chars().take(WIDTH).collect();

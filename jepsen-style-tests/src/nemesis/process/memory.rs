@@ -1,4 +1,4 @@
-//! Limits the memory of a process to hardly more than it uses. The process may be killed at any allocation, and is restarted.
+//! Limits the memory of a process to barely more than it uses. The process may be killed at any allocation, and is restarted.
 
 use std::os::unix::process::ExitStatusExt as _;
 use std::process::ExitStatus;
@@ -28,7 +28,6 @@ impl Memory {
     }
 }
 
-/// Evaluates the effect of the limit.
 fn evaluate(
     member: Member,
     process: u32,

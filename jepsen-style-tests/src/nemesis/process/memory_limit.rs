@@ -1,4 +1,4 @@
-//! Memory limits for running processes, by control groups of cgroups v1 or v2.
+//! Memory limits for running processes, using cgroups v1 or v2.
 
 use std::fs;
 use std::io;
@@ -15,7 +15,7 @@ const CGROUP_V1: &str = "/sys/fs/cgroup/memory";
 const CGROUP_V2: [&str; 2] = ["/sys/fs/cgroup", "/sys/fs/cgroup/unified"];
 /// Prefix of a group's name, followed by the id of the process that created it.
 const PREFIX: &str = "jepsen-";
-/// Timeout until the threads of a killed process have left its group.
+/// How long to wait for the threads of a killed process to leave its group.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
@@ -148,7 +148,8 @@ impl MemoryLimit {
             .unwrap_or_default()
     }
 
-    /// Moves the process back to its group, if it still runs, and removes the limit. Idempotent. Blocks while the process exits.
+    /// Moves the process back to its original group, if it is still running, and removes the limit. Idempotent. Blocks while the process
+    /// exits.
     pub(super) fn lift(&mut self) -> io::Result<()> {
         if self.lifted {
             return Ok(());

@@ -27,7 +27,7 @@ pub(in crate::store) struct MariaDbCells {
     tables: Tables,
 }
 
-/// Reads the tables outside of all transactions.
+/// Reads the tables outside any transaction.
 #[derive(Clone)]
 pub(super) struct Tables {
     url: String,

@@ -74,7 +74,7 @@ impl Backend for ReservedCells {
     }
 
     async fn count_holding(&self) -> Result<u64, BoxError> {
-        // The cells reveal a reservation that the library has dropped without `confirm` or `cancel`.
+        // Also counts the holders in `cells`, to detect a reservation that the library has dropped without `confirm` or `cancel`.
         let waiting = "select count(*) from (select transaction from unanimo_promises where waiting_since is not null \
                        union select holder from cells where holder is not null) holding";
         let rows = self.tables.rows(waiting, ()).await?;
@@ -149,7 +149,7 @@ async fn take(sql: &mut Sql, steps: &[Step]) -> Result<BTreeMap<String, Cell>, B
     by_name(sql.exec(select(&names), names).await?)
 }
 
-/// Frees the rows of these steps.
+/// Releases the transaction's reservations on the rows of these steps.
 async fn free(sql: &mut Sql, steps: &[Step]) -> Result<(), BoxError> {
     let names = names(steps);
     let free = format!(
@@ -172,7 +172,6 @@ fn select(names: &[String]) -> String {
     )
 }
 
-/// A placeholder for each name.
 fn placeholders(names: &[String], placeholder: &str) -> String {
     vec![placeholder; names.len()].join(", ")
 }
