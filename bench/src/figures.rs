@@ -14,8 +14,7 @@ pub(crate) struct Slice {
     /// In microseconds.
     pub(crate) latencies: Histogram<u64>,
     /// Committed payments, including those of the warm-up, because `used` covers the warm-up, too.
-    pub(crate) made: u64,
-    /// Payments that were refused.
+    pub(crate) committed: u64,
     pub(crate) refused: u64,
     /// Resource usage until the last decision was delivered.
     pub(crate) used: Counters,
@@ -32,7 +31,8 @@ impl Slice {
 #[derive(Clone, Debug, Serialize)]
 pub struct Figures {
     /// Committed payments.
-    pub made: u64,
+    #[serde(rename = "made")]
+    pub committed: u64,
     /// Payments that were refused.
     pub refused: u64,
     /// Payments a second.
@@ -58,7 +58,7 @@ pub struct Latency {
     pub p99: f64,
     /// 99.9th percentile.
     pub p999: f64,
-    /// The maximum of all slices.
+    /// The highest latency in any slice.
     pub max: f64,
 }
 
@@ -69,28 +69,30 @@ pub struct Cost {
     pub cpu_seconds_per_1000: f64,
     /// Forced writes for each payment.
     pub syncs: f64,
-    /// Memory at the end.
+    /// Resident memory at the end of the last slice.
     pub resident_mib: f64,
 }
 
 impl Figures {
     /// Aggregates one or more slices.
     pub(crate) fn of(slices: &[Slice]) -> Self {
-        let made = slices.iter().map(|slice| slice.made).sum::<u64>();
+        let committed = slices.iter().map(|slice| slice.committed).sum::<u64>();
         let mut used = slices[0].used.clone();
         for slice in &slices[1..] {
             used.add(&slice.used);
         }
         let syncs = used.processes.values().map(|used| used.syncs).sum::<u64>();
-        let cost = |(name, used): (&String, &ResourceUsage)| (name.clone(), Cost::of(used, made));
+        let cost = |(name, used): (&String, &ResourceUsage)| (name.clone(), Cost::of(used, committed));
         Self {
-            made,
+            committed,
             refused: slices.iter().map(|slice| slice.refused).sum(),
             per_second: median(slices.iter().map(|slice| slice.per_second)),
             latency_us: Latency::of(slices.iter().map(|slice| &slice.latencies)),
-            raft_entries: used.raft_entries as f64 / made as f64,
-            syncs: syncs as f64 / made as f64,
-            written_bytes: used.written_bytes.map(|written| written as f64 / made as f64),
+            raft_entries: used.raft_entries as f64 / committed as f64,
+            syncs: syncs as f64 / committed as f64,
+            written_bytes: used
+                .written_bytes
+                .map(|written| written as f64 / committed as f64),
             processes: used.processes.iter().map(cost).collect(),
         }
     }
@@ -128,8 +130,8 @@ impl Latency {
 }
 
 impl Cost {
-    fn of(used: &ResourceUsage, made: u64) -> Self {
-        let each = |sum: f64| sum / made as f64;
+    fn of(used: &ResourceUsage, committed: u64) -> Self {
+        let each = |sum: f64| sum / committed as f64;
         Self {
             cpu_seconds_per_1000: each(used.cpu_seconds * 1000.0),
             syncs: each(used.syncs as f64),
@@ -163,7 +165,7 @@ mod tests {
         assert!(median(std::iter::empty()).is_nan());
     }
 
-    fn slice(per_second: f64, latency_us: u64, made: u64) -> Slice {
+    fn slice(per_second: f64, latency_us: u64, committed: u64) -> Slice {
         let mut latencies = empty_histogram();
         latencies.record_n(latency_us, 99).unwrap();
         latencies.record(latency_us * 10).unwrap();
@@ -180,11 +182,11 @@ mod tests {
         Slice {
             per_second,
             latencies,
-            made,
+            committed,
             refused: 1,
             used: Counters {
-                raft_entries: 2 * made,
-                written_bytes: Some(4096 * made),
+                raft_entries: 2 * committed,
+                written_bytes: Some(4096 * committed),
                 processes: processes.map(|(name, used)| (name.to_owned(), used)).into(),
             },
         }
@@ -198,7 +200,7 @@ mod tests {
             slice(400.0, 200, 40),
         ];
         let figures = Figures::of(&slices);
-        assert_eq!((figures.made, figures.refused), (100, 3));
+        assert_eq!((figures.committed, figures.refused), (100, 3));
         assert_eq!(figures.per_second, 400.0);
         assert_eq!(figures.latency_us.p50, 200.0);
         assert!((figures.latency_us.max - 3000.0).abs() < 3.0);

@@ -49,7 +49,7 @@ pub struct BuildFigures {
     pub p99_us: f64,
 }
 
-/// Results of both builds, measured in direct succession.
+/// Results of both builds, measured back to back.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 pub struct Pair {
     /// The other build.
@@ -306,7 +306,7 @@ mod tests {
         assert_eq!(compared.latency_p99.median, 1.25);
         assert_eq!(compared.pairs.len(), 3);
         let left = fs::read_dir(folder.path()).unwrap().count();
-        assert_eq!(left, 3, "the two programs and their calls");
+        assert_eq!(left, 3, "only the two programs and the call log remain");
     }
 
     #[tokio::test]

@@ -26,8 +26,9 @@ impl Ratio {
     pub(crate) fn of(ratios: impl Iterator<Item = f64>) -> Self {
         let mut ratios: Vec<f64> = ratios.collect();
         ratios.sort_by(f64::total_cmp);
-        // The quartiles are the medians of the two halves. With an odd count, the middle element belongs to neither half.
-        let half = ratios.len() / 2;
+        // The quartiles are the medians of the two halves. With an odd count, the middle element belongs to neither half, unless it is
+        // the only one.
+        let half = if ratios.len() == 1 { 1 } else { ratios.len() / 2 };
         let (lower, upper) = (&ratios[..half], &ratios[ratios.len() - half..]);
         Self {
             median: median(ratios.iter().copied()),
@@ -66,6 +67,12 @@ pub(crate) fn write_ratios<'a>(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_single_turn_is_its_own_quartiles() {
+        let ratio = Ratio::of(std::iter::once(1.5));
+        assert_eq!((ratio.lower_quartile, ratio.upper_quartile), (1.5, 1.5));
+    }
 
     #[test]
     fn quartiles_are_computed_over_the_turns() {

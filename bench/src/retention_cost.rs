@@ -48,7 +48,7 @@ pub async fn measure(
             retained += full
                 .slice(PaymentMode::Unanimo, FILLING, FILLING_SLICE)
                 .await?
-                .made;
+                .committed;
         }
         // Measured alternately, because the machine's speed may have changed while decisions accumulated.
         let compared = with_testbed(settings, Size::USUAL, false, async |new| {
@@ -57,7 +57,7 @@ pub async fn measure(
         let (new, filled) = compared.await.map_err(Box::new)?;
         let (new, filled) = (Figures::of(&new), Figures::of(&filled));
         Ok(RetentionCost {
-            decisions: retained + filled.made,
+            decisions: retained + filled.committed,
             added_mib: filled.coordinator_mib() - new.coordinator_mib(),
             per_second: filled.per_second,
             per_second_new: new.per_second,

@@ -26,7 +26,7 @@ pub struct SinglePoint {
 pub struct PointReport {
     /// Throughput, latency and resource use.
     pub figures: Figures,
-    /// The leader at the end.
+    /// The name of the leader's process at the end of the measurement.
     pub leader: String,
 }
 
@@ -52,7 +52,7 @@ impl fmt::Display for PointReport {
         writeln!(
             f,
             "{:.0} payments a second, {} made, {} refused",
-            figures.per_second, figures.made, figures.refused
+            figures.per_second, figures.committed, figures.refused
         )?;
         writeln!(
             f,

@@ -118,7 +118,7 @@ mod tests {
             resident_mib: 1.0,
         };
         Figures {
-            made: 10,
+            committed: 10,
             refused: 0,
             per_second,
             latency_us: Latency {

@@ -44,7 +44,7 @@ fn each_payment_mode_reports_figures_and_removes_its_data() {
         // broken connection ends the run.
         let mut runs = (0..3).filter_map(|_| measure(data.path(), mode, tls));
         let figures = runs.find(|figures| figures["refused"] == 0);
-        let figures = figures.unwrap_or_else(|| panic!("{mode}: every run fails or has refused payments"));
+        let figures = figures.unwrap_or_else(|| panic!("{mode}: every run failed or had refused payments"));
         let text = figures.to_string();
         assert!(figures["made"].as_u64() > Some(0), "{mode}: {text}");
         assert!(figures["syncs"].as_f64() > Some(0.0), "{mode}: {text}");

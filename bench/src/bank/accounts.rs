@@ -43,20 +43,13 @@ struct Account {
 /// A change that the account does not allow.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub(super) enum Refusal {
-    /// The account does not exist.
     #[error("unknown account: {account}")]
-    UnknownAccount {
-        /// The account that was requested and not found.
-        account: u32,
-    },
-    /// The available balance is too small.
+    UnknownAccount { account: u32 },
     #[error("insufficient funds: account {account} has {available} available, {needed} is needed")]
     InsufficientFunds {
-        /// The account that was to be debited.
         account: u32,
         /// The balance without holds and unsynced credits.
         available: u64,
-        /// The requested amount.
         needed: u64,
     },
 }
@@ -165,7 +158,7 @@ impl Accounts {
     /// Applies a prepared change unless it was applied before, and releases its holds.
     pub(super) fn commit(&mut self, transaction: TransactionId, change: Change) -> Result<(), BankError> {
         let is_held = self.promises.remove(&transaction).is_some();
-        // A change with holds has not been applied.
+        // Skips the lookup for a change that still had holds, because applying a change releases them.
         let is_new = is_held || !self.has(transaction)?;
         let account = account(&mut self.accounts, &self.books, change.account)?
             .ok_or_else(|| missing_account(change))?;
@@ -210,7 +203,7 @@ impl Accounts {
         self.books.write(changes, changes.iter().filter_map(balance))
     }
 
-    /// Whether the change of this id was applied.
+    /// Whether the change with this id was applied.
     fn has(&mut self, id: TransactionId) -> Result<bool, BankError> {
         self.write_unsynced()?;
         self.books.has(id)

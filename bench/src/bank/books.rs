@@ -15,7 +15,7 @@ const CHANGES: u8 = b'c';
 /// Sums over all accounts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Totals {
-    /// The sum of all accounts.
+    /// The sum of all balances.
     pub(super) balance: u64,
     /// Number of applied changes, plain and transactional.
     pub(super) changes: u64,
@@ -50,7 +50,7 @@ impl Books {
         value.as_deref().map(read_balance).transpose()
     }
 
-    /// Whether the change of this id is in the balances.
+    /// Whether the change with this id has been applied to the balances.
     pub(super) fn has(&self, id: TransactionId) -> Result<bool, BankError> {
         Ok(self.table.get(&change_key(id))?.is_some())
     }
@@ -131,7 +131,7 @@ fn change_key(id: TransactionId) -> [u8; 17] {
     key(CHANGES, id.as_u128().to_be_bytes())
 }
 
-/// `K` is one more than `N`.
+/// The byte `kind` followed by `number`. `K` must equal `N + 1`.
 fn key<const N: usize, const K: usize>(kind: u8, number: [u8; N]) -> [u8; K] {
     let mut key = [kind; K];
     key[1..].copy_from_slice(&number);

@@ -6,13 +6,11 @@ use thiserror::Error;
 /// A change of one account. The same encoding serves as a branch's operation, its redo, and the entry in the books.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Change {
-    /// The number of the account to change.
     pub(crate) account: u32,
     /// The amount added; negative for a debit.
     pub(crate) amount: i64,
 }
 
-/// The bytes do not encode a change.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error("malformed change: expected {BYTES} bytes, found {found}")]
 pub(super) struct MalformedChange {

@@ -39,7 +39,7 @@ pub(super) struct ChangeJournal {
     written: Arc<DurableRecords>,
 }
 
-/// Callbacks of durable records. One task runs all of them: a callback on the journal's thread would wake another thread each time.
+/// Callbacks of durable records. One task runs them in batches: on the journal's thread, each callback would wake another thread.
 #[derive(Default)]
 struct DurableRecords {
     pending: Mutex<Vec<(Callback, Result<(), JournalFailure>)>>,
@@ -116,7 +116,7 @@ impl ChangeJournal {
         let journal = self.journal.clone();
         self.checkpointer.durable_soon(move |written| match written {
             Ok(()) => journal.release_before(last.next()),
-            // The next change gets the same error from the table.
+            // Logging is enough, because the table returns the same error for the next change.
             Err(error) => {
                 tracing::error!(%error, "checkpoint of the accounts failed; further changes are refused")
             }

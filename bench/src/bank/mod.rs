@@ -54,15 +54,11 @@ enum BankError {
     /// The journal failed. The last change may or may not be on disk.
     #[error(transparent)]
     Journal(#[from] AppendError),
-    /// The journal's writer has ended.
     #[error("the journal writer has stopped")]
     WriterLost,
     /// The table or the journal contains something that no bank writes, or a prepared change cannot be applied.
     #[error("the accounts are damaged: {what}")]
-    Damaged {
-        /// The inconsistency that was found.
-        what: String,
-    },
+    Damaged { what: String },
 }
 
 impl From<BankError> for ResourceError {

@@ -11,7 +11,7 @@ use super::Change;
 use super::service::read_plain_change;
 use crate::wire;
 
-/// The reason of a refused change.
+/// Why a change is refused.
 pub(super) const REFUSED: &str = "unknown account, or insufficient funds";
 
 /// How the server commits a plain transaction.

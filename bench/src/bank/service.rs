@@ -83,7 +83,7 @@ pub(super) fn read_plain_change(
     let id = <[u8; 16]>::try_from(request.id.as_ref())
         .ok()
         .and_then(|id| TransactionId::from_u128(u128::from_be_bytes(id)).ok())
-        .ok_or_else(|| Status::invalid_argument("field id: 16 bytes of a UUIDv7 are expected"))?;
+        .ok_or_else(|| Status::invalid_argument("field id: expected the 16 bytes of a UUIDv7"))?;
     let change = Change {
         account: request.account,
         amount: request.amount,

@@ -25,7 +25,7 @@ use crate::wire::probe_server::ProbeServer;
 /// Configuration of a bank.
 #[derive(Clone, Debug)]
 pub struct BankConfig {
-    /// Its name as a participant.
+    /// The bank's participant id.
     pub name: ParticipantId,
     /// The cluster it belongs to.
     pub cluster: ClusterId,

@@ -26,7 +26,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Timeout of any awaited condition. Forming a cluster takes two seconds.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Polls the status of the processes.
 pub(crate) struct Observer {
     coordinators: Vec<AdminClient<Channel>>,
     probes: BTreeMap<Role, ProbeClient<Channel>>,
@@ -36,21 +35,16 @@ pub(crate) struct Observer {
 /// A process cannot be observed, or a wait timed out.
 #[derive(Debug, Error)]
 pub(crate) enum ObserverError {
-    /// An address is invalid.
     #[error(transparent)]
     BadAddress(#[from] BadAddress),
-    /// A process does not answer.
     #[error("{role} does not answer: {status}")]
     Unreachable {
         /// The process whose call failed.
         role: String,
-        /// The status of the call.
         status: Status,
     },
-    /// The resource usage of a process cannot be read.
     #[error(transparent)]
     Usage(#[from] UsageError),
-    /// A condition timed out.
     #[error("timed out after {WAIT_TIMEOUT:?} waiting until {what}")]
     TimedOut {
         /// What was awaited, worded to follow "waiting until".

@@ -39,7 +39,7 @@ pub(crate) struct Testbed<'a> {
     pub(crate) observer: Observer,
     pub(crate) payer: Payer,
     /// Committed payments.
-    made: u64,
+    committed: u64,
 }
 
 /// The failure of a cluster, with the last log lines of every process.
@@ -84,13 +84,13 @@ pub(crate) enum Problem {
     #[error("the echo RPC failed: {0}")]
     Echo(Status),
     #[error(
-        "audit failed, no figures: the balances add up to {found} instead of {expected}; each bank should have {made} \
+        "audit failed, no figures: the balances add up to {found} instead of {expected}; each bank should have {committed} \
          changes, and they have {changes:?}"
     )]
     AuditMismatch {
         found: u64,
         expected: u64,
-        made: u64,
+        committed: u64,
         changes: Vec<u64>,
     },
 }
@@ -152,7 +152,7 @@ impl<'a> Testbed<'a> {
             world,
             observer,
             payer,
-            made: 0,
+            committed: 0,
         })
     }
 
@@ -175,7 +175,7 @@ impl<'a> Testbed<'a> {
                 return Ok(Slice {
                     per_second,
                     latencies,
-                    made: calls.made.len() as u64,
+                    committed: calls.committed.len() as u64,
                     refused: calls.refused,
                     used: self.observer.counters(self.world).await?.since(&before),
                 });
@@ -188,7 +188,7 @@ impl<'a> Testbed<'a> {
     }
 
     pub(crate) fn count_for_audit(&mut self, calls: &Calls) {
-        self.made += calls.made.len() as u64;
+        self.committed += calls.committed.len() as u64;
     }
 
     /// Checks that every payment was applied exactly once at every bank, and that the sum of the balances is unchanged.
@@ -204,13 +204,13 @@ impl<'a> Testbed<'a> {
             changes.push(totals.changes);
         }
         let expected = changes.len() as u64 * u64::from(ACCOUNTS) * OPENING_BALANCE;
-        if found == expected && changes.iter().all(|&changes| changes == self.made) {
+        if found == expected && changes.iter().all(|&changes| changes == self.committed) {
             return Ok(());
         }
         Err(Problem::AuditMismatch {
             found,
             expected,
-            made: self.made,
+            committed: self.committed,
             changes,
         })
     }

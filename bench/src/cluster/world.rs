@@ -123,21 +123,16 @@ pub(crate) struct World {
 /// The cluster could not be set up, or a process could not be started or killed.
 #[derive(Debug, Error)]
 pub(crate) enum WorldError {
-    /// The data folder cannot be created.
     #[error("cannot create a folder in {}: {source}", parent.display())]
     Folder {
         /// Where the data folder was to be created.
         parent: PathBuf,
-        /// Why the operating system could not create it.
         source: io::Error,
     },
-    /// A process failed.
     #[error(transparent)]
     Process(#[from] ProcessError),
-    /// The certificates cannot be made.
     #[error(transparent)]
     Certificates(#[from] CertificatesError),
-    /// A database server cannot be started.
     #[error(transparent)]
     Database(#[from] DatabaseError),
 }
@@ -240,7 +235,7 @@ impl World {
                     data: &data,
                     peers: (1..).zip(coordinators).collect(),
                     settings: certificates
-                        .map(|made| made.settings(node.into()))
+                        .map(|certificates| certificates.settings(node.into()))
                         .unwrap_or_default(),
                 };
                 let mut arguments = coordinator_arguments(&self.processes.write_config(role, config)?);

@@ -74,7 +74,7 @@ mod tests {
     #[test]
     fn ten_members_are_compared_with_two_of_the_same_turn() {
         let turn = |two, ten| MembersTurn { two, ten };
-        // The ratio of the medians would be 2.5.
+        // These values distinguish the median of the ratios from the ratio of the medians, which is 2.5.
         let turns = [
             turn(4000.0, 8000.0),
             turn(4000.0, 10_000.0),

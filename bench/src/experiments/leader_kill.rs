@@ -76,7 +76,7 @@ pub(crate) async fn measure(settings: &ClusterSettings, kills: u32) -> Result<Le
         };
         let (mut calls, outages) = tokio::try_join!(load, kill_leaders(testbed, started, kills))?;
         testbed.count_for_audit(&calls);
-        calls.made.sort_by_key(|call| call.ended);
+        calls.committed.sort_by_key(|call| call.ended);
         // A kill's interval ends at the next kill.
         let ends = outages
             .iter()
@@ -86,11 +86,11 @@ pub(crate) async fn measure(settings: &ClusterSettings, kills: u32) -> Result<Le
         let evaluated = outages
             .iter()
             .zip(ends)
-            .map(|(outage, end)| evaluate_kill(outage, end, started, &calls.made));
+            .map(|(outage, end)| evaluate_kill(outage, end, started, &calls.committed));
         Ok(LeaderKills {
             kills: evaluated.collect(),
             refused: calls.refused,
-            rate: rate(&calls.made, started, started + CHART_SPAN),
+            rate: rate(&calls.committed, started, started + CHART_SPAN),
         })
     })
     .await
@@ -119,9 +119,9 @@ async fn kill_leaders(
 }
 
 /// Evaluates the payments between a kill and `until`. The payments are sorted by end time.
-fn evaluate_kill(outage: &Outage, until: Instant, started: Instant, made: &[Call]) -> Kill {
+fn evaluate_kill(outage: &Outage, until: Instant, started: Instant, committed: &[Call]) -> Kill {
     let milliseconds = |time: Duration| time.as_secs_f64() * 1000.0;
-    let affected = made
+    let affected = committed
         .iter()
         .filter(|call| (outage.at..until).contains(&call.ended));
     let longest = affected.clone().map(|call| call.ended - call.began).max();
@@ -138,10 +138,10 @@ fn evaluate_kill(outage: &Outage, until: Instant, started: Instant, made: &[Call
     }
 }
 
-fn rate(made: &[Call], started: Instant, until: Instant) -> Vec<(f64, f64)> {
+fn rate(committed: &[Call], started: Instant, until: Instant) -> Vec<(f64, f64)> {
     let steps = (until - started).as_millis() / STEP.as_millis();
     let mut counts = vec![0_u32; steps as usize];
-    for call in made {
+    for call in committed {
         let step = (call.ended - started).as_millis() / STEP.as_millis();
         if let Some(count) = counts.get_mut(step as usize) {
             *count += 1;
@@ -165,11 +165,11 @@ mod tests {
             ended: at(ended),
         };
         // The first payment ended before the kill, the last one after the next kill.
-        let made: Vec<Call> = [(0, 990), (900, 1020), (950, 1720), (1720, 1730), (5100, 9000)]
+        let committed: Vec<Call> = [(0, 990), (900, 1020), (950, 1720), (1720, 1730), (5100, 9000)]
             .map(call)
             .into();
         let mut steady: Vec<Call> = (1730..5000).step_by(10).map(|ms| call((ms, ms + 10))).collect();
-        steady.extend(made);
+        steady.extend(committed);
         steady.sort_by_key(|call| call.ended);
         let outage = Outage {
             at: at(1000),
@@ -194,10 +194,10 @@ mod tests {
             began: started,
             ended: started + Duration::from_millis(ms),
         };
-        let made = [ended(10), ended(49), ended(50), ended(500)];
+        let committed = [ended(10), ended(49), ended(50), ended(500)];
         let until = started + Duration::from_millis(150);
         assert_eq!(
-            rate(&made, started, until),
+            rate(&committed, started, until),
             [(0.0, 40.0), (0.05, 20.0), (0.1, 0.0)]
         );
     }

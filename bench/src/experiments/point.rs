@@ -82,7 +82,7 @@ impl fmt::Display for Point {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.pace {
             Pace::InFlight(count) => write!(f, "{count} in flight")?,
-            Pace::PerSecond(rate) => write!(f, "{rate} begun a second")?,
+            Pace::PerSecond(rate) => write!(f, "open loop, {rate} payments a second")?,
         }
         write!(f, ", {} members", self.size.members)?;
         if self.size.nodes != Size::USUAL.nodes {
@@ -107,7 +107,7 @@ mod tests {
         point.pace = Pace::PerSecond(800.0);
         assert_eq!(
             point.to_string(),
-            "800 begun a second, 2 members, one hot account"
+            "open loop, 800 payments a second, 2 members, one hot account"
         );
     }
 }

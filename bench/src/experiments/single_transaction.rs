@@ -7,8 +7,7 @@ use crate::figures::median;
 use crate::floor::{time_echo, time_fdatasync};
 use crate::{ClusterSettings, Floor, Pace, PaymentMode, Size, Turns};
 
-/// The latencies measured in one turn, in microseconds. Both values are measured within the same few seconds, so a slow machine affects
-/// both.
+/// The latencies of one turn, in microseconds. They are measured within the same few seconds, so a slow machine affects both.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct SingleTransactionTurn {
     /// The hardware floor, measured directly before the transactions.
@@ -68,7 +67,7 @@ mod tests {
             },
             transaction,
         };
-        // The ratio of the medians would be 1.8.
+        // These values distinguish the median of the ratios from the ratio of the medians, which is 1.8.
         let turns = [turn(100.0, 800.0), turn(100.0, 900.0), turn(800.0, 6000.0)];
         assert_eq!(over_floor(&turns), 1.6);
     }

@@ -22,8 +22,7 @@ pub(crate) struct Call {
 /// Results of payments.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Calls {
-    /// Committed payments.
-    pub(crate) made: Vec<Call>,
+    pub(crate) committed: Vec<Call>,
     /// Number of refused payments, which have no effect.
     pub(crate) refused: u64,
 }
@@ -31,31 +30,31 @@ pub(crate) struct Calls {
 impl Calls {
     pub(super) fn record(&mut self, paid: PaymentResult, call: Call) {
         match paid {
-            PaymentResult::Made => self.made.push(call),
+            PaymentResult::Committed => self.committed.push(call),
             PaymentResult::Refused => self.refused += 1,
         }
     }
 
     /// Merges the results of another worker.
     pub(super) fn add(&mut self, others: Self) {
-        self.made.extend(others.made);
+        self.committed.extend(others.committed);
         self.refused += others.refused;
     }
 
     /// Throughput in payments a second, counting the payments that ended in this interval.
     pub(crate) fn per_second(&self, from: Instant, until: Instant) -> f64 {
-        let made = self
-            .made
+        let committed = self
+            .committed
             .iter()
             .filter(|call| (from..until).contains(&call.ended));
-        made.count() as f64 / (until - from).as_secs_f64()
+        committed.count() as f64 / (until - from).as_secs_f64()
     }
 
     /// Latencies in microseconds of the payments that started in this interval, even if they ended after it.
     pub(crate) fn latencies(&self, from: Instant, until: Instant) -> Histogram<u64> {
         let mut latencies = empty_histogram();
         for call in self
-            .made
+            .committed
             .iter()
             .filter(|call| (from..until).contains(&call.began))
         {
@@ -88,7 +87,7 @@ mod tests {
         let mut calls = Calls::default();
         for (began, ended) in [(0, 90), (90, 110), (110, 180), (180, 900)] {
             let (began, ended) = (at(began), at(ended));
-            calls.record(PaymentResult::Made, Call { began, ended });
+            calls.record(PaymentResult::Committed, Call { began, ended });
         }
         calls.record(
             PaymentResult::Refused,

@@ -59,7 +59,7 @@ pub(crate) struct AccountRange {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum PaymentResult {
     /// Committed at every bank.
-    Made,
+    Committed,
     /// Without effect at any bank.
     Refused,
 }
@@ -67,16 +67,13 @@ pub(crate) enum PaymentResult {
 /// A payment whose outcome is unknown, or that could not be started. It ends the run.
 #[derive(Debug, Error)]
 pub(crate) enum PayError {
-    /// A plain call failed.
     #[error("a plain call to a bank failed: {0}")]
     Plain(Status),
     /// A one-shot transaction failed.
     #[error(transparent)]
     Submit(#[from] SubmitError),
-    /// An interactive transaction could not be started.
     #[error("a transaction could not begin: {0}")]
     Begin(#[from] CallError),
-    /// A call within an interactive transaction failed.
     #[error("a call within a transaction failed: {0}")]
     Within(Status),
     /// The commit of an interactive transaction failed.
@@ -121,7 +118,7 @@ impl Payer {
             }
         });
         try_join_all(calls).await.map_err(PayError::Plain)?;
-        Ok(PaymentResult::Made)
+        Ok(PaymentResult::Committed)
     }
 
     async fn pay_one_shot(&self) -> Result<PaymentResult, PayError> {
@@ -167,7 +164,7 @@ impl Payer {
 impl From<&Decision> for PaymentResult {
     fn from(decision: &Decision) -> Self {
         if decision.is_commit() {
-            Self::Made
+            Self::Committed
         } else {
             Self::Refused
         }

@@ -146,7 +146,7 @@ fn write_kills(f: &mut fmt::Formatter<'_>, kills: &LeaderKills) -> fmt::Result {
     for kill in &kills.kills {
         writeln!(
             f,
-            "  the next leader after {:.0} ms, {:.0} ms without a commit, the longest transaction took {:.0} ms",
+            "  new leader ready after {:.0} ms, {:.0} ms without a commit, the longest transaction took {:.0} ms",
             kill.election_ms, kill.without_commits_ms, kill.longest_latency_ms
         )?;
     }

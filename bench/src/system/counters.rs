@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(crate) struct ResourceUsage {
-    /// CPU time.
     pub(crate) cpu_seconds: f64,
     /// Number of forced writes.
     pub(crate) syncs: u64,

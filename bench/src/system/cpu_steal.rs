@@ -7,7 +7,7 @@ use std::fs;
 pub(crate) struct CpuTime {
     /// Time in which the CPUs ran processes, the kernel or interrupt handlers.
     used: u64,
-    /// Steal time: a process was ready, and the host ran another machine.
+    /// Steal time: a virtual CPU was runnable, but the host ran another guest.
     stolen: u64,
 }
 

@@ -11,7 +11,6 @@ pub(crate) struct Probe {
 }
 
 impl Probe {
-    /// A probe that reports the counter `syncs`.
     pub(crate) fn new(syncs: Syncs) -> Self {
         Self { syncs }
     }

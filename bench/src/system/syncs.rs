@@ -17,7 +17,6 @@ pub(crate) struct Syncs {
 }
 
 impl Syncs {
-    /// The number so far.
     pub(crate) fn count(&self) -> u64 {
         self.count.load(Ordering::Relaxed)
     }

@@ -20,7 +20,6 @@ pub(crate) struct Usage {
     pub(crate) resident_bytes: u64,
 }
 
-/// The usage of a process cannot be read.
 #[derive(Debug, Error)]
 #[error("cannot read {file}: {problem}")]
 pub(crate) struct UsageError {
@@ -29,7 +28,6 @@ pub(crate) struct UsageError {
 }
 
 impl Usage {
-    /// The usage of the process with this id.
     pub(crate) fn of(process: u32) -> Result<Self, UsageError> {
         let [own, ended] = read(process, "stat", cpu_ticks)?;
         Ok(Self {
