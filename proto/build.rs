@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use prost::Message as _;
+use prost_build::{Service, ServiceGenerator};
 use prost_types::field_descriptor_proto::Type;
 use prost_types::{DescriptorProto, FileDescriptorSet};
 
@@ -22,11 +23,46 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let out = PathBuf::from(std::env::var("OUT_DIR")?);
     std::fs::write(out.join("unanimo.descriptors.bin"), descriptors.encode_to_vec())?;
     keep_lists_encoded(&mut descriptors);
-    tonic_prost_build::configure()
-        .bytes(".")
-        .codec_path("crate::codec::Codec")
+    prost_build::Config::new()
+        .bytes(["."])
+        .service_generator(Box::new(CompatibleServices))
         .compile_fds(descriptors)?;
     Ok(())
+}
+
+/// Generates tonic's clients and servers. Calls that 0.1.0 lacks answer `UNIMPLEMENTED` by default, so that implementations of its server
+/// traits compile.
+struct CompatibleServices;
+
+impl ServiceGenerator for CompatibleServices {
+    fn generate(&mut self, service: Service, code: &mut String) {
+        let (start, name) = (code.len(), service.name.clone());
+        tonic_prost_build::configure()
+            .codec_path("crate::codec::Codec")
+            .generate_default_stubs(name == "Admin")
+            .service_generator()
+            .generate(service, code);
+        // tonic's default stubs would remove the associated type `ExchangeStream`, which implementations of `Participant` define.
+        if name == "Participant" {
+            add_default_stub(code, start, "get_branch");
+        }
+    }
+}
+
+/// Gives a body to the declaration of a server trait's method that follows `start`.
+fn add_default_stub(code: &mut String, start: usize, method: &str) {
+    let find = |from: usize, text: &str| match code[from..].find(text) {
+        Some(offset) => from + offset,
+        None => panic!("the generated server trait lacks `{text}`"),
+    };
+    let end = find(
+        find(find(start, "pub trait "), &format!("async fn {method}(")),
+        ";",
+    );
+    code.replace_range(
+        end..=end,
+        "{ Err(tonic::Status::unimplemented(\"Not yet implemented\")) }",
+    );
 }
 
 /// Declares lists of members as `bytes`, which has the same wire format. Most messages repeat the list of an earlier message, and comparing

@@ -22,10 +22,10 @@ mod settlement;
 
 pub use context::{BRANCH_KEY, BadContext, BranchReport, BranchState, CONTEXT_KEY, Context, HOLD_KEY};
 pub use convert::{
-    AbortMessage, CommitMessage, Inquiry, InquiryAnswer, MalformedMessage, Outcome, ParticipantAnswer,
-    ParticipantCall, ParticipantMessage, ParticipantReply, PrepareMessage, PrepareVote, RegisterMessage,
-    Registering, audit_entry_to_wire, check_cluster, decode_members, encode_members, encode_names,
-    known_members, malformed_answer, members_from_wire, members_to_wire, operation_branches,
+    AbortMessage, CommitMessage, Inquiry, InquiryAnswer, MalformedMessage, MalformedRegistration, Outcome,
+    ParticipantAnswer, ParticipantCall, ParticipantMessage, ParticipantReply, PrepareMessage, PrepareVote,
+    RegisterMessage, Registering, audit_entry_to_wire, check_cluster, decode_members, encode_members,
+    encode_names, known_members, malformed_answer, members_from_wire, members_to_wire, operation_branches,
     transaction_from_wire, whole_milliseconds,
 };
 pub use error::{

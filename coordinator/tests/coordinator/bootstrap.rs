@@ -52,113 +52,12 @@ impl Admin for CountingProxy {
         Ok(reply)
     }
 
-    async fn transfer_leader(
-        &self,
-        _: Request<v1::TransferLeaderRequest>,
-    ) -> Result<Response<v1::TransferLeaderReply>, Status> {
-        Err(Status::unimplemented("not called by a peer"))
-    }
-
-    async fn add_node(&self, _: Request<v1::AddNodeRequest>) -> Result<Response<v1::AddNodeReply>, Status> {
-        Err(Status::unimplemented("not called by a peer"))
-    }
-
-    async fn remove_node(
-        &self,
-        _: Request<v1::RemoveNodeRequest>,
-    ) -> Result<Response<v1::RemoveNodeReply>, Status> {
-        Err(Status::unimplemented("not called by a peer"))
-    }
-
-    async fn take_snapshot(
-        &self,
-        _: Request<v1::TakeSnapshotRequest>,
-    ) -> Result<Response<v1::TakeSnapshotReply>, Status> {
-        Err(Status::unimplemented("not called by a peer"))
-    }
-
-    type BackupStream = tokio_stream::Empty<Result<v1::BackupPiece, Status>>;
-
-    async fn backup(&self, _: Request<v1::BackupRequest>) -> Result<Response<Self::BackupStream>, Status> {
-        Err(Status::unimplemented("not called by a peer"))
-    }
-
-    async fn resolve_transaction(
-        &self,
-        _: Request<v1::ResolveTransactionRequest>,
-    ) -> Result<Response<v1::ResolveTransactionReply>, Status> {
-        Err(Status::unimplemented("not called by a peer"))
-    }
-
-    async fn finish_upgrade(
-        &self,
-        _: Request<v1::FinishUpgradeRequest>,
-    ) -> Result<Response<v1::FinishUpgradeReply>, Status> {
-        Err(Status::unimplemented("not called by a peer"))
-    }
-
-    async fn set_retention(
-        &self,
-        _: Request<v1::SetRetentionRequest>,
-    ) -> Result<Response<v1::SetRetentionReply>, Status> {
-        Err(Status::unimplemented("not called by a peer"))
-    }
-
-    async fn accept_participants(
-        &self,
-        _: Request<v1::AcceptParticipantsRequest>,
-    ) -> Result<Response<v1::AcceptParticipantsReply>, Status> {
-        Err(Status::unimplemented("not called by a peer"))
-    }
-
     async fn remove_participant(
         &self,
         _: Request<v1::RemoveParticipantRequest>,
     ) -> Result<Response<v1::RemoveParticipantReply>, Status> {
         // Replies like a node of an earlier version, which ignores the request's statement that the participant's data is lost.
         Ok(Response::new(v1::RemoveParticipantReply::default()))
-    }
-
-    async fn revoke_certificate(
-        &self,
-        _: Request<v1::RevokeCertificateRequest>,
-    ) -> Result<Response<v1::RevokeCertificateReply>, Status> {
-        Err(Status::unimplemented("not called by a peer"))
-    }
-
-    async fn abort_voting(
-        &self,
-        _: Request<v1::AbortVotingRequest>,
-    ) -> Result<Response<v1::AbortVotingReply>, Status> {
-        Err(Status::unimplemented("not called by a peer"))
-    }
-
-    async fn settle_branch(
-        &self,
-        _: Request<v1::SettleBranchRequest>,
-    ) -> Result<Response<v1::SettleBranchReply>, Status> {
-        Err(Status::unimplemented("not called by a peer"))
-    }
-
-    async fn get_transactions(
-        &self,
-        _: Request<v1::GetTransactionsRequest>,
-    ) -> Result<Response<v1::GetTransactionsReply>, Status> {
-        Err(Status::unimplemented("not called by a peer"))
-    }
-
-    async fn get_audit_trail(
-        &self,
-        _: Request<v1::GetAuditTrailRequest>,
-    ) -> Result<Response<v1::GetAuditTrailReply>, Status> {
-        Err(Status::unimplemented("not called by a peer"))
-    }
-
-    async fn record_command(
-        &self,
-        _: Request<v1::RecordCommandRequest>,
-    ) -> Result<Response<v1::RecordCommandReply>, Status> {
-        Err(Status::unimplemented("not called by a peer"))
     }
 }
 

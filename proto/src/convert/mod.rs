@@ -14,10 +14,7 @@ mod trace;
 use bytes::Bytes;
 use thiserror::Error;
 use tonic::Status;
-use unanimo_core::access::SerialError;
-use unanimo_core::{
-    Address, AddressError, ClusterId, IdError, KeyError, Operation, ParticipantId, RequestHash, TransactionId,
-};
+use unanimo_core::{ClusterId, IdError, KeyError, Operation, ParticipantId, RequestHash, TransactionId};
 
 use crate::v1;
 use crate::{ErrorReason, refusal};
@@ -36,13 +33,14 @@ pub use participant_calls::{ParticipantCall, ParticipantMessage};
 pub(crate) use participant_calls::{calls_from_wire, calls_to_wire};
 pub use prepare::{PrepareMessage, PrepareVote};
 pub(crate) use register::addresses_to_wire;
-pub use register::{RegisterMessage, Registering};
+pub use register::{MalformedRegistration, RegisterMessage, Registering};
 pub(crate) use trace::{trace_from_wire, trace_to_wire};
 
 /// A call or an answer on a stream, with the number that pairs the two.
 pub type NumberedMessage<T> = (u64, T);
 
 /// A malformed message. Definite: it had no effect.
+// Gets no new variants: released errors contain this type, and programs may match it exhaustively.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum MalformedMessage {
     /// A name or id is malformed.
@@ -51,12 +49,6 @@ pub enum MalformedMessage {
     /// An idempotency key is malformed.
     #[error(transparent)]
     Key(#[from] KeyError),
-    /// An address is malformed.
-    #[error(transparent)]
-    Address(#[from] AddressError),
-    /// The serial number of a certificate is malformed.
-    #[error(transparent)]
-    Serial(#[from] SerialError),
     /// A required field is missing.
     #[error("field {field} is missing")]
     Missing {
@@ -73,26 +65,6 @@ pub enum MalformedMessage {
         /// The received length, in bytes.
         found: usize,
     },
-    /// A field is too long.
-    #[error("field {field} has {found} bytes, the limit is {limit}")]
-    TooLong {
-        /// Name of the protobuf field.
-        field: &'static str,
-        /// The maximum length, in bytes.
-        limit: usize,
-        /// The received length, in bytes.
-        found: usize,
-    },
-    /// A number is too large.
-    #[error("field {field} is {found}, but must be below {limit}")]
-    OutOfRange {
-        /// Name of the protobuf field.
-        field: &'static str,
-        /// The received value.
-        found: u64,
-        /// The exclusive upper limit.
-        limit: u64,
-    },
     /// A list names a participant twice.
     #[error("{participant} is named twice in {field}")]
     Repeated {
@@ -100,24 +72,6 @@ pub enum MalformedMessage {
         field: &'static str,
         /// The name that occurs twice.
         participant: ParticipantId,
-    },
-    /// A list is too long.
-    #[error("{field} has {found} entries, the limit is {limit}")]
-    TooMany {
-        /// Name of the protobuf field.
-        field: &'static str,
-        /// The number of entries.
-        found: usize,
-        /// The maximum number of entries.
-        limit: usize,
-    },
-    /// A participant with several processes registers an address with an unspecified host, such as `0.0.0.0`.
-    #[error(
-        "{address} is only valid on its own host: start each process with an address that coordinators can reach"
-    )]
-    UnspecifiedHost {
-        /// The address in the rejected registration.
-        address: Address,
     },
     /// A list that must have an entry is empty.
     #[error("{field} is empty")]

@@ -1,13 +1,55 @@
 //! Registrations of participants, at one address or several.
 
+use thiserror::Error;
+use tonic::Status;
 use unanimo_core::table::{Addresses, Registration, RegistryEntry, Witness};
-use unanimo_core::{Address, ClusterId, Generation, ParticipantId, Position};
+use unanimo_core::{Address, AddressError, ClusterId, Generation, ParticipantId, Position};
 
 use super::{MalformedMessage, participant_from_wire};
-use crate::v1;
+use crate::{ErrorReason, refusal, v1};
 
 /// Maximum length of an address.
 const ADDRESS_BYTES: usize = 256;
+
+/// A `Register` that cannot be parsed. Definite: it had no effect.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[non_exhaustive]
+pub enum MalformedRegistration {
+    /// A field is missing, or the participant's name is malformed.
+    #[error(transparent)]
+    Message(#[from] MalformedMessage),
+    /// An address is malformed.
+    #[error(transparent)]
+    Address(#[from] AddressError),
+    /// An address is too long.
+    #[error("field {field} has {found} bytes, the limit is {ADDRESS_BYTES}")]
+    AddressTooLong {
+        /// Name of the protobuf field.
+        field: &'static str,
+        /// The received length, in bytes.
+        found: usize,
+    },
+    /// A participant registers too many processes.
+    #[error("shared_addresses has {found} entries, the limit is {}", Addresses::LIMIT)]
+    TooManyAddresses {
+        /// The number of addresses.
+        found: usize,
+    },
+    /// A participant with several processes registers an address with an unspecified host, such as `0.0.0.0`.
+    #[error(
+        "{address} is only valid on its own host: start each process with an address that coordinators can reach"
+    )]
+    UnspecifiedHost {
+        /// The address in the rejected registration.
+        address: Address,
+    },
+}
+
+impl From<MalformedRegistration> for Status {
+    fn from(error: MalformedRegistration) -> Self {
+        refusal(ErrorReason::Malformed, error.to_string())
+    }
+}
 
 /// A parsed `Register`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -34,18 +76,15 @@ impl RegisterMessage {
 }
 
 impl TryFrom<v1::RegisterRequest> for RegisterMessage {
-    type Error = MalformedMessage;
+    type Error = MalformedRegistration;
 
-    fn try_from(message: v1::RegisterRequest) -> Result<Self, MalformedMessage> {
+    fn try_from(message: v1::RegisterRequest) -> Result<Self, MalformedRegistration> {
         let addresses = if message.shared_addresses.is_empty() {
             Addresses::One(parse("address", &message.address)?.to_string())
         } else {
             parse_shared(&message.shared_addresses)?
         };
-        let witness = Witness {
-            generation: Generation(message.generation),
-            position: Position(message.position),
-        };
+        let witness = witness_of(&message);
         Ok(Self {
             participant: participant_from_wire(&message.participant)?,
             registration: RegistryEntry { addresses, witness },
@@ -82,19 +121,36 @@ impl From<&Registering> for RegisterMessage {
     }
 }
 
+/// Checks only the length of the address. Coordinators parse a [`RegisterMessage`].
 impl TryFrom<v1::RegisterRequest> for Registering {
     type Error = MalformedMessage;
 
     fn try_from(message: v1::RegisterRequest) -> Result<Self, MalformedMessage> {
-        let message = RegisterMessage::try_from(message)?;
-        let Addresses::One(address) = message.registration.addresses else {
-            return Err(MalformedMessage::Missing { field: "address" });
-        };
-        let witness = message.registration.witness;
+        let (field, expected, found) = ("address", ADDRESS_BYTES, message.address.len());
+        if found == 0 {
+            return Err(MalformedMessage::Missing { field });
+        }
+        if found > expected {
+            return Err(MalformedMessage::WrongLength {
+                field,
+                expected,
+                found,
+            });
+        }
         Ok(Self {
-            participant: message.participant,
-            registration: Registration { address, witness },
+            participant: participant_from_wire(&message.participant)?,
+            registration: Registration {
+                witness: witness_of(&message),
+                address: message.address,
+            },
         })
+    }
+}
+
+fn witness_of(message: &v1::RegisterRequest) -> Witness {
+    Witness {
+        generation: Generation(message.generation),
+        position: Position(message.position),
     }
 }
 
@@ -108,33 +164,25 @@ pub(crate) fn addresses_to_wire(addresses: &Addresses) -> (String, Vec<String>) 
     }
 }
 
-fn parse_shared(addresses: &[String]) -> Result<Addresses, MalformedMessage> {
-    const FIELD: &str = "shared_addresses";
-    if addresses.len() > Addresses::LIMIT {
-        return Err(MalformedMessage::TooMany {
-            field: FIELD,
-            found: addresses.len(),
-            limit: Addresses::LIMIT,
-        });
+fn parse_shared(addresses: &[String]) -> Result<Addresses, MalformedRegistration> {
+    let found = addresses.len();
+    if found > Addresses::LIMIT {
+        return Err(MalformedRegistration::TooManyAddresses { found });
     }
-    let parsed = addresses.iter().map(|address| match parse(FIELD, address)? {
-        // An unspecified host means the call's source address, which is right for only one of the processes.
-        address if address.is_unspecified() => Err(MalformedMessage::UnspecifiedHost { address }),
-        address => Ok(address.to_string()),
-    });
+    let parsed = addresses
+        .iter()
+        .map(|address| match parse("shared_addresses", address)? {
+            // An unspecified host means the call's source address, which is right for only one of the processes.
+            address if address.is_unspecified() => Err(MalformedRegistration::UnspecifiedHost { address }),
+            address => Ok(address.to_string()),
+        });
     Ok(Addresses::Shared(parsed.collect::<Result<_, _>>()?))
 }
 
-fn parse(field: &'static str, address: &str) -> Result<Address, MalformedMessage> {
-    if address.is_empty() {
-        return Err(MalformedMessage::Missing { field });
+fn parse(field: &'static str, address: &str) -> Result<Address, MalformedRegistration> {
+    match address.len() {
+        0 => Err(MalformedMessage::Missing { field }.into()),
+        found if found > ADDRESS_BYTES => Err(MalformedRegistration::AddressTooLong { field, found }),
+        _ => Ok(address.parse()?),
     }
-    if address.len() > ADDRESS_BYTES {
-        return Err(MalformedMessage::TooLong {
-            field,
-            limit: ADDRESS_BYTES,
-            found: address.len(),
-        });
-    }
-    Ok(address.parse()?)
 }

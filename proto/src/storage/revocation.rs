@@ -5,7 +5,7 @@ use unanimo_core::Timestamp;
 use unanimo_core::access::SerialNumber;
 use unanimo_core::table::Revocation;
 
-use super::UnreadableRecord;
+use super::{UnreadableRecord, missing};
 use crate::MalformedMessage;
 use crate::internal as disk;
 
@@ -28,10 +28,10 @@ pub(super) fn revocation_from_disk(
         expires: Timestamp::from_unix_ms(entry.expires_unix_ms),
         by: match entry.by.as_str() {
             "" => None,
-            serial => Some(serial.parse()?),
+            serial => Some(serial.parse().map_err(|_| missing("by"))?),
         },
     };
-    Ok((entry.serial.parse()?, revocation))
+    Ok((entry.serial.parse().map_err(|_| missing("serial"))?, revocation))
 }
 
 /// Encodes a revoked certificate.

@@ -4,8 +4,8 @@
 //! The modules are frozen. If a line fails to compile, so may a user's program: fix the library, not the line. A release adds its items.
 //!
 //! Of `core` and `proto`, only the types are listed that the other crates re-export or lead to through signatures and fields. Values of
-//! constants and behaviour are left to other tests. Three exceptions end in `..` although the release allowed exhaustive patterns:
-//! `MalformedMessage`, `v1::Aborted` and `v1::RegisterRequest` grow with the wire format, as CHANGELOG.md says.
+//! constants and behaviour are left to other tests. Two exceptions end in `..` although the release allowed exhaustive patterns:
+//! `v1::Aborted` and `v1::RegisterRequest` grow with the wire format, as CHANGELOG.md says.
 
 #![allow(dead_code, deprecated)]
 #![allow(clippy::all, reason = "the release dictates names and signatures")]

@@ -7,13 +7,13 @@ use std::hash::Hash;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tonic::Status;
 use tonic::codec::CompressionEncoding;
 use tonic::codegen::{Body, StdError, http};
 use tonic::server::NamedService;
 use tonic::service::Interceptor;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
+use tonic::{Request, Response, Status, Streaming};
 use tower::Service;
 use unanimo_core::table::Registration;
 use unanimo_core::{ClusterId, Decision, IdError, KeyError, Members, ParticipantId, RequestHash, Timestamp, TransactionId};
@@ -26,6 +26,8 @@ use unanimo_proto::v1::participant_server::ParticipantServer;
 use unanimo_proto::{BadContext, Context, ErrorReason, Inquiry, InquiryAnswer, MalformedMessage, Registering, v1};
 
 use crate::{AutoTraits, any};
+
+type Reply<T> = Result<Response<T>, Status>;
 
 fn bad_address() {
     fields!(BadAddress { address: String, .. });
@@ -125,7 +127,6 @@ fn malformed_message() {
         NoList { field: &'static str, source: _ },
         OfAnother { about: String, transaction: TransactionId },
         NotAMember { participant: ParticipantId },
-        ..
     });
     implements!(MalformedMessage: Clone + Eq + Error + AutoTraits);
     implements!(MalformedMessage: From<IdError>);
@@ -154,6 +155,18 @@ fn v1_abort_reason() {
 fn v1_aborted() {
     fields!(v1::Aborted { reason: Option<v1::AbortReason>, .. });
     implements!(v1::Aborted: Clone + Debug + Default + Eq + Hash + AutoTraits);
+}
+
+fn v1_admin() {
+    struct Minimal;
+    #[tonic::async_trait]
+    impl v1::admin_server::Admin for Minimal {
+        async fn get_status(&self, _: Request<v1::GetStatusRequest>) -> Reply<v1::GetStatusReply> { any() }
+        async fn transfer_leader(&self, _: Request<v1::TransferLeaderRequest>) -> Reply<v1::TransferLeaderReply> { any() }
+        async fn add_node(&self, _: Request<v1::AddNodeRequest>) -> Reply<v1::AddNodeReply> { any() }
+        async fn remove_node(&self, _: Request<v1::RemoveNodeRequest>) -> Reply<v1::RemoveNodeReply> { any() }
+        async fn take_snapshot(&self, _: Request<v1::TakeSnapshotRequest>) -> Reply<v1::TakeSnapshotReply> { any() }
+    }
 }
 
 fn v1_answer() {
@@ -187,6 +200,18 @@ fn v1_inquiry_answer() {
 fn v1_inquiry_refused() {
     fields!(v1::InquiryRefused { reason: String, message: String });
     implements!(v1::InquiryRefused: Clone + Debug + Default + Eq + Hash + AutoTraits);
+}
+
+fn v1_participant() {
+    struct Minimal;
+    #[tonic::async_trait]
+    impl v1::participant_server::Participant for Minimal {
+        type ExchangeStream = tokio_stream::Empty<Result<v1::ParticipantAnswers, Status>>;
+        async fn prepare(&self, _: Request<v1::PrepareRequest>) -> Reply<v1::PrepareReply> { any() }
+        async fn commit(&self, _: Request<v1::CommitRequest>) -> Reply<v1::CommitReply> { any() }
+        async fn abort(&self, _: Request<v1::AbortRequest>) -> Reply<v1::AbortReply> { any() }
+        async fn exchange(&self, _: Request<Streaming<v1::ParticipantCalls>>) -> Reply<Self::ExchangeStream> { any() }
+    }
 }
 
 fn v1_participant_server() {

@@ -4,8 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use openraft::vote::RaftLeaderId as _;
 use openraft::{BasicNode, EntryPayload};
-use unanimo_proto::MalformedMessage;
+use thiserror::Error;
+use tonic::Status;
 use unanimo_proto::internal as wire;
+use unanimo_proto::{ErrorReason, MalformedMessage, refusal};
 
 use super::type_config::{
     Commands, Entry, LogId, Membership, Payload, SnapshotMeta, StoredMembership, TypeConfig, Vote,
@@ -13,6 +15,21 @@ use super::type_config::{
 
 /// Terms at or above this limit are refused, because a node that adopted the highest term could never start another election.
 const TERM_LIMIT: u64 = 1 << 63;
+
+/// A malformed message from another node.
+#[derive(Debug, PartialEq, Eq, Error)]
+pub(in crate::raft) enum MalformedRaftMessage {
+    #[error(transparent)]
+    Message(#[from] MalformedMessage),
+    #[error("field vote.term is {0}, but must be below {TERM_LIMIT}")]
+    TermTooHigh(u64),
+}
+
+impl From<MalformedRaftMessage> for Status {
+    fn from(error: MalformedRaftMessage) -> Self {
+        refusal(ErrorReason::Malformed, error.to_string())
+    }
+}
 
 const fn missing(field: &'static str) -> MalformedMessage {
     MalformedMessage::Missing { field }
@@ -46,14 +63,10 @@ pub(in crate::raft) fn vote_from_wire(vote: wire::Vote) -> Vote {
 }
 
 /// The vote of a message from another node.
-pub(in crate::raft) fn required_vote(vote: Option<wire::Vote>) -> Result<Vote, MalformedMessage> {
+pub(in crate::raft) fn required_vote(vote: Option<wire::Vote>) -> Result<Vote, MalformedRaftMessage> {
     let vote = vote.ok_or(missing("vote"))?;
     if vote.term >= TERM_LIMIT {
-        return Err(MalformedMessage::OutOfRange {
-            field: "vote.term",
-            found: vote.term,
-            limit: TERM_LIMIT,
-        });
+        return Err(MalformedRaftMessage::TermTooHigh(vote.term));
     }
     Ok(vote_from_wire(vote))
 }
@@ -177,7 +190,7 @@ pub(in crate::raft) mod append {
     }
 
     /// Refuses entries with gaps.
-    pub(in crate::raft) fn from_wire(request: wire::AppendRequest) -> Result<Request, MalformedMessage> {
+    pub(in crate::raft) fn from_wire(request: wire::AppendRequest) -> Result<Request, MalformedRaftMessage> {
         let prev_log_id = request.previous.map(log_id_from_wire);
         let entries: Vec<Entry> = request
             .entries
@@ -187,7 +200,7 @@ pub(in crate::raft) mod append {
         let mut next = prev_log_id.map_or(0, |id| id.index.saturating_add(1));
         for entry in &entries {
             if entry.log_id.index != next {
-                return Err(missing("entries"));
+                return Err(missing("entries").into());
             }
             next = next.saturating_add(1);
         }
@@ -211,7 +224,9 @@ pub(in crate::raft) mod append {
         wire::AppendReply { result: Some(result) }
     }
 
-    pub(in crate::raft) fn answer_from_wire(reply: wire::AppendReply) -> Result<Answer, MalformedMessage> {
+    pub(in crate::raft) fn answer_from_wire(
+        reply: wire::AppendReply,
+    ) -> Result<Answer, MalformedRaftMessage> {
         use wire::append_reply::Result as Kind;
         Ok(match reply.result.ok_or(missing("result"))? {
             Kind::Matched(matched) => Ok(matched.id.map(log_id_from_wire)),
@@ -245,7 +260,7 @@ pub(in crate::raft) mod election {
 
     pub(in crate::raft) fn vote_request_from_wire(
         request: wire::VoteRequest,
-    ) -> Result<VoteRequest<TypeConfig>, MalformedMessage> {
+    ) -> Result<VoteRequest<TypeConfig>, MalformedRaftMessage> {
         Ok(VoteRequest {
             vote: required_vote(request.vote)?,
             last_log_id: request.last_log.map(log_id_from_wire),
@@ -263,7 +278,7 @@ pub(in crate::raft) mod election {
 
     pub(in crate::raft) fn vote_reply_from_wire(
         reply: wire::VoteReply,
-    ) -> Result<VoteResponse<TypeConfig>, MalformedMessage> {
+    ) -> Result<VoteResponse<TypeConfig>, MalformedRaftMessage> {
         let vote = required_vote(reply.vote)?;
         Ok(VoteResponse::new(
             vote,
@@ -288,7 +303,7 @@ pub(in crate::raft) mod election {
 
     pub(in crate::raft) fn transfer_from_wire(
         request: wire::TransferLeadershipRequest,
-    ) -> Result<TransferLeaderRequest<TypeConfig>, MalformedMessage> {
+    ) -> Result<TransferLeaderRequest<TypeConfig>, MalformedRaftMessage> {
         Ok(TransferLeaderRequest::new(
             required_vote(request.from_leader)?,
             request.to,
@@ -316,7 +331,7 @@ pub(in crate::raft) mod election {
 
     pub(in crate::raft) fn transfer_reply_from_wire(
         reply: wire::TransferLeadershipReply,
-    ) -> Result<TransferLeaderResponse<TypeConfig>, MalformedMessage> {
+    ) -> Result<TransferLeaderResponse<TypeConfig>, MalformedRaftMessage> {
         use wire::transfer_leadership_reply::Result as Kind;
         Ok(match reply.result.ok_or(missing("result"))? {
             Kind::Accepted(_) => Ok(()),

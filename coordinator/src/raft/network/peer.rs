@@ -18,6 +18,7 @@ use unanimo_proto::transport::MAX_MESSAGE_BYTES;
 use super::connection_pool::{Connection, ConnectionState};
 use super::outbound::Network;
 use crate::misdirection::{ConnectionAge, is_misdirected};
+use crate::raft::adapter::convert::MalformedRaftMessage;
 use crate::raft::adapter::type_config::TypeConfig;
 use crate::raft::types::NodeId;
 
@@ -188,6 +189,6 @@ pub(super) fn not_sent(reason: String) -> RpcError {
     RPCError::Unreachable(Unreachable::from_string(reason))
 }
 
-pub(in crate::raft) fn malformed(error: &unanimo_proto::MalformedMessage) -> RpcError {
+pub(in crate::raft) fn malformed(error: &MalformedRaftMessage) -> RpcError {
     RPCError::Unreachable(Unreachable::new(error))
 }

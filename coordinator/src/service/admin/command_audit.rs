@@ -98,6 +98,10 @@ impl Drop for RunningCommand {
 }
 
 #[tonic::async_trait]
+#[warn(
+    clippy::missing_trait_methods,
+    reason = "a forgotten call would answer UNIMPLEMENTED"
+)]
 impl Admin for AuditedAdmin {
     async fn get_status(&self, request: Request<v1::GetStatusRequest>) -> GrpcResult<v1::GetStatusReply> {
         let request = request.into_inner();
@@ -141,8 +145,6 @@ impl Admin for AuditedAdmin {
         let running = self.begin(Call::TakeSnapshot, &request, "");
         running.end(self.admin.take_snapshot(request).await).await
     }
-
-    type BackupStream = BackupStream;
 
     /// Audited when the stream opens, because the caller receives data even if the stream ends early.
     async fn backup(&self, request: Request<v1::BackupRequest>) -> GrpcResult<BackupStream> {

@@ -107,7 +107,7 @@ impl AdminService {
         let (_, caller, request) = request.into_parts();
         self.check(&request.cluster)?;
         check_node(Call::AddNode, &caller, request.node)?;
-        let address: Address = request.address.parse().map_err(MalformedMessage::from)?;
+        let address: Address = request.address.parse().map_err(malformed)?;
         let (node, address) = (NodeId(request.node), address.to_string());
         let requester = match is_node(&caller) {
             true => Requester::Node,
