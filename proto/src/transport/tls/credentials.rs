@@ -29,8 +29,8 @@ const REMINDER_INTERVAL: Duration = Duration::from_secs(SECONDS_PER_DAY);
 
 /// The certificate, the key and the trusted authorities of this process, from a folder with `ca.crt`, `tls.crt` and `tls.key`.
 ///
-/// Changes of the files apply to new connections within seconds. An open connection continues until the peer's certificate expires or the
-/// new authorities refuse it. If the changed files are unusable, an error is logged, and the previous certificates stay in use. A
+/// Changes of the files apply to new connections within seconds. An open connection continues until the peer's certificate chain expires
+/// or the new authorities refuse it. If the changed files are unusable, an error is logged, and the previous certificates stay in use. A
 /// certificate that is not valid yet takes effect once it becomes valid. Clones share the state.
 #[derive(Clone)]
 pub struct Credentials {
@@ -273,7 +273,10 @@ fn watch(shared: &Weak<CredentialsState>, loaded: Fingerprint) {
         let Some(shared) = shared.upgrade() else { return };
         let expired = shared.admissions.purge(&shared.current());
         if expired > 0 {
-            tracing::warn!(expired, "connections closed: peer certificates expired");
+            tracing::warn!(
+                expired,
+                "connections closed: peer certificates or their intermediates expired"
+            );
         }
         if shared.unchecked.swap(false, Ordering::Acquire) {
             let closed = shared.admissions.recheck(&shared.current());
