@@ -8,21 +8,29 @@ use crate::connections::driver::Driver;
 use crate::connections::failure::Failure;
 use crate::journal::tables::RUN;
 use crate::marks;
+use crate::names::literal;
 use crate::server::Server;
 
-/// An SQL expression to select before a commit: the server's start time (`RUN`) if the commit waits for standbys, otherwise null. None if
-/// the driver needs no barrier.
+/// An SQL expression to select before a commit: the server's start time (`RUN`) and the commit's `synchronous_commit` if the commit waits
+/// for standbys, otherwise null. None if the driver needs no barrier.
 pub(crate) fn probe<D: Driver>() -> Option<String> {
-    let waits = "current_setting('synchronous_standby_names') <> '' and current_setting('synchronous_commit') <> 'local'";
-    (!D::DETECTS_CANCELLED_WAITS).then(|| format!("case when {waits} then {RUN} end"))
+    let (standbys, level) = (
+        "current_setting('synchronous_standby_names')",
+        "current_setting('synchronous_commit')",
+    );
+    (!D::DETECTS_CANCELLED_WAITS).then(|| {
+        format!("case when {standbys} <> '' and {level} <> 'local' then {RUN} || ' ' || {level} end")
+    })
 }
 
-/// Waits until the standbys have the commit whose [`probe`] returned `run`. After an error the commit's outcome is unknown.
-pub(crate) async fn wait(server: &Server, run: Option<String>) -> Result<(), Failure> {
-    let Some(run) = run.filter(|run| !run.is_empty()) else {
+/// Waits until the standbys have the commit whose [`probe`] returned `probed`. After an error the commit's outcome is unknown.
+pub(crate) async fn wait(server: &Server, probed: Option<String>) -> Result<(), Failure> {
+    let Some((run, level)) = probed.as_deref().and_then(|probed| probed.split_once(' ')) else {
         return Ok(());
     };
-    let barrier = format!("{}; select {RUN}", marks::barrier());
+    // Uses the commit's level, because the service may have raised it above the default of this library's connections.
+    let (level, barrier) = (literal(level), marks::barrier());
+    let barrier = format!("set local synchronous_commit = {level}; {barrier}; select {RUN}");
     // Boxed to keep the future of each commit small.
     let rows = Box::pin(server.rows(&barrier)).await;
     let rows = rows.map_err(|error| Failure::Unavailable(error.into()))?;

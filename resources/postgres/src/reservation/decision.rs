@@ -172,9 +172,9 @@ pub(super) async fn commit<D: Driver>(
     let probe = standby_barrier::probe::<D>();
     let statements = with_commit(statements, probe.as_deref());
     let mut reply = execute(session, &statements, explain_commit_error::<D>).await?;
-    let server_run = probe.and_then(|_| reply.pop());
+    let probed = probe.and_then(|_| reply.pop());
     DONE.check(&reply).map_err(Failure::Unavailable)?;
-    standby_barrier::wait(server, server_run).await
+    standby_barrier::wait(server, probed).await
 }
 
 /// The echo precedes the commit: the server defers a cancellation during a commit to the next statement, whose error would then be mistaken

@@ -109,6 +109,23 @@ async fn a_cancelled_wait_for_the_standby_confirms_no_step_of_a_reservation() {
 }
 
 #[tokio::test]
+async fn a_cancelled_wait_confirms_no_promise_that_raised_its_own_commit_level() {
+    let (_server, world) = start().await;
+    let mut options = world.options();
+    options.url = options
+        .url
+        .replace("options=", "options=-csynchronous_commit%3Dlocal%20");
+    let postgres = world.start_with(options).await;
+    let standby = AbsentStandby::require(&world.url).await;
+    let raised = Script::new(&[
+        "set local synchronous_commit = on",
+        "insert into seats values (1)",
+    ]);
+    let voted = standby.cancel_waits(try_vote(&postgres, 1, raised.bytes())).await;
+    assert_eq!((voted, world.count_prepared().await), (None, 1));
+}
+
+#[tokio::test]
 async fn a_shared_promise_is_kept_but_not_confirmed_after_a_cancelled_wait() {
     async fn check(world: &World, manager: impl ResourceManager, operation: Bytes) {
         let journal = manager.shared_journal().unwrap();
