@@ -12,7 +12,7 @@ pub struct MariaDbOptions {
     /// The connection string: `mariadb://user:password@host:port/database`, or with `mysql:`. `?socket=/path` names a Unix socket.
     ///
     /// A server on another machine needs a certificate for its host name, unless the string has `?require_ssl=false` (plain text),
-    /// `?verify_identity=false` (any name; not for proxies that route by SNI) or `?verify_ca=false` (any issuer).
+    /// `?verify_identity=false` (any name; needs `issuers`; not for proxies that route by SNI) or `?verify_ca=false` (any issuer).
     pub url: String,
     /// A PEM file with the trusted CA certificates, read for each new connection. Default: the operating system's trust store.
     pub issuers: Option<PathBuf>,

@@ -21,7 +21,11 @@ impl Driver for Sqlx {
     type Connection = PgConnection;
 
     fn new(trust: Option<&Trust>) -> Result<Self, TlsError> {
-        let trust = trust.cloned();
+        // sqlx trusts the system's CAs besides the given ones, so without a check of the name any public certificate would pass.
+        let trust = trust.cloned().map(|trust| match trust {
+            Trust::Issuer(roots) => Trust::IssuerAndName(roots),
+            other => other,
+        });
         Ok(Self { trust })
     }
 

@@ -30,6 +30,12 @@ pub enum TlsError {
         /// Why none could be loaded from the system.
         reason: String,
     },
+    /// The system's CAs are trusted without a check of the host name, although anyone can get a certificate from them.
+    #[error(
+        "verify_identity=false would accept any public certificate: remove it from the connection string, or name a CA file in \
+         MariaDbOptions::issuers"
+    )]
+    AnyPublicCertificate,
 }
 
 /// TLS settings for these options; none without TLS.
@@ -63,6 +69,7 @@ pub(crate) fn tls(opts: &Opts, url: &str, issuers: Option<&Path>) -> Result<Opti
         }
         // The driver needs some CA certificates even if it checks none; its built-in ones suffice.
         None if chosen.accept_invalid_certs() => return Ok(Some(chosen.with_disable_built_in_roots(false))),
+        None if is_any_name => return Err(TlsError::AnyPublicCertificate),
         None => chosen.with_root_certs(
             system_roots()?
                 .into_iter()
@@ -166,6 +173,13 @@ mod tests {
             let skipped = (chosen.skip_domain_validation(), chosen.accept_invalid_certs());
             assert_eq!(skipped, expected, "{url}");
         }
+    }
+
+    #[test]
+    fn the_systems_issuers_need_a_check_of_the_name() {
+        let url = "mysql://a:b@db.example/shop?verify_identity=false";
+        let refused = tls(&Opts::from_url(url).unwrap(), url, None);
+        assert!(matches!(refused, Err(TlsError::AnyPublicCertificate)));
     }
 
     #[test]

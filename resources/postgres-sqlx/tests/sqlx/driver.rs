@@ -3,8 +3,10 @@
 use sqlx::{Postgres as Database, QueryBuilder};
 use unanimo_postgres::BoxError;
 
-pub(crate) use crate::ACCEPTS_OTHER_NAMES;
 pub(crate) use crate::adapter::{PgConnection as Connection, Postgres, Sqlx as Driver};
+
+/// Whether `sslmode=verify-ca` accepts a certificate for another host name, as it does in libpq.
+pub(crate) const ACCEPTS_OTHER_NAMES: bool = false;
 
 /// Runs a statement without parameters.
 pub(crate) async fn execute(sql: &mut Connection, statement: &str) -> Result<(), BoxError> {

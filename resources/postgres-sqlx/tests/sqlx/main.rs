@@ -36,6 +36,3 @@ mod standby_barrier;
 mod support;
 #[path = "../../../postgres/tests/postgres/tls.rs"]
 mod tls;
-
-/// Whether `sslmode=verify-ca` accepts a certificate for another host name, as it does in libpq.
-const ACCEPTS_OTHER_NAMES: bool = true;

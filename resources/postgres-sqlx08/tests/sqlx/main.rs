@@ -4,9 +4,13 @@
 
 use unanimo_postgres_sqlx08 as adapter;
 
+#[path = "../../../postgres/tests/postgres/absent_standby.rs"]
+mod absent_standby;
 // The test harness starts tests in alphabetical order, so the module with the slowest tests is named to sort first.
 #[path = "../../../postgres/tests/postgres/all_rules.rs"]
 mod all_rules;
+#[path = "../../../postgres/tests/postgres/cancelled_waits.rs"]
+mod cancelled_waits;
 #[path = "../../../postgres/tests/postgres/cluster.rs"]
 mod cluster;
 #[path = "../../../postgres-sqlx/tests/sqlx/copy.rs"]
@@ -33,6 +37,3 @@ mod savepoints;
 mod support;
 #[path = "../../../postgres/tests/postgres/tls.rs"]
 mod tls;
-
-/// Whether `sslmode=verify-ca` accepts a certificate for another host name, as it does in libpq.
-const ACCEPTS_OTHER_NAMES: bool = false;
