@@ -3,6 +3,8 @@
 //! After a cancelled wait for the standbys the server only warns, and reports success. So a durability barrier follows the commit, on a
 //! connection of this library, which sees the warning. A server without synchronous standbys needs no barrier and no extra round trip.
 
+use std::sync::LazyLock;
+
 use crate::connections::connection::column;
 use crate::connections::driver::Driver;
 use crate::connections::failure::Failure;
@@ -13,14 +15,14 @@ use crate::server::Server;
 
 /// An SQL expression to select before a commit: the server's start time (`RUN`) and the commit's `synchronous_commit` if the commit waits
 /// for standbys, otherwise null. None if the driver needs no barrier.
-pub(crate) fn probe<D: Driver>() -> Option<String> {
-    let (standbys, level) = (
-        "current_setting('synchronous_standby_names')",
-        "current_setting('synchronous_commit')",
-    );
-    (!D::DETECTS_CANCELLED_WAITS).then(|| {
-        format!("case when {standbys} <> '' and {level} <> 'local' then {RUN} || ' ' || {level} end")
-    })
+pub(crate) fn probe<D: Driver>() -> Option<&'static str> {
+    static PROBE: LazyLock<String> = LazyLock::new(|| {
+        let level = "current_setting('synchronous_commit')";
+        format!(
+            "case when current_setting('synchronous_standby_names') <> '' and {level} <> 'local' then {RUN} || ' ' || {level} end"
+        )
+    });
+    (!D::DETECTS_CANCELLED_WAITS).then(|| PROBE.as_str())
 }
 
 /// Waits until the standbys have the commit whose [`probe`] returned `probed`. After an error the commit's outcome is unknown.

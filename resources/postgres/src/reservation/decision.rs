@@ -170,7 +170,7 @@ pub(super) async fn commit<D: Driver>(
     statements: &str,
 ) -> Result<(), Failure> {
     let probe = standby_barrier::probe::<D>();
-    let statements = with_commit(statements, probe.as_deref());
+    let statements = with_commit(statements, probe);
     let mut reply = execute(session, &statements, explain_commit_error::<D>).await?;
     let probed = probe.and_then(|_| reply.pop());
     DONE.check(&reply).map_err(Failure::Unavailable)?;
