@@ -21,17 +21,18 @@ impl Driver for Sqlx {
     type Connection = PgConnection;
 
     fn new(trust: Option<&Trust>) -> Result<Self, TlsError> {
-        // sqlx trusts the system's CAs besides the given ones, so without a check of the name any public certificate would pass.
-        let trust = trust.cloned().map(|trust| match trust {
-            Trust::Issuer(roots) => Trust::IssuerAndName(roots),
-            other => other,
-        });
+        let trust = trust.cloned();
         Ok(Self { trust })
     }
 
     async fn connect(&self, config: &Config, _: bool) -> Result<PgConnection, BoxError> {
+        // sqlx trusts the system's CAs besides the given ones, so without a check of the name any public certificate would pass.
+        let trust = self.trust.clone().map(|trust| match trust {
+            Trust::Issuer(roots) => Trust::IssuerAndName(roots),
+            other => other,
+        });
         // sqlx ignores `channel_binding=require`, so the setting is accepted only if a verified certificate authenticates the server.
-        let is_verified = matches!(self.trust, Some(Trust::IssuerAndName(_)));
+        let is_verified = matches!(trust, Some(Trust::IssuerAndName(_)));
         if config.get_channel_binding() == ChannelBinding::Require && !is_verified {
             return Err("sqlx does not support channel binding: add sslmode=verify-full, or remove channel_binding=require".into());
         }
@@ -47,12 +48,16 @@ impl Driver for Sqlx {
         }
         let mut failure: BoxError = "the connection string names no host".into();
         // Reads the CA file here, because sqlx would skip a certificate that follows a byte order mark.
-        let roots = read_root_pem(self.trust.as_ref()).await?;
-        for url in urls(config, self.trust.as_ref()) {
+        let roots = read_root_pem(trust.as_ref()).await?;
+        for url in urls(config, trust.as_ref()) {
             match connect_to(&url, roots.clone(), config).await {
                 Ok(connection) => return Ok(connection),
                 Err(error) => failure = error,
             }
+        }
+        if trust != self.trust && failure.to_string().contains("not valid for name") {
+            let remedy = "with sqlx this sslmode also checks the host name: connect by a name in the server's certificate";
+            return Err(format!("{failure}; {remedy}").into());
         }
         Err(failure)
     }

@@ -16,7 +16,7 @@ pub struct PostgresOptions {
     /// A server on another machine needs a certificate for its host name (`sslmode=verify-full`), from an issuer that the operating
     /// system trusts, or one in the file `sslrootcert`, which is read for each new connection. The other values of `sslmode` have the same
     /// meaning as in libpq: `require` checks the certificate only if there is an `sslrootcert`, `verify-ca` needs that file, and
-    /// `sslrootcert=system` needs `verify-full`.
+    /// `sslrootcert=system` needs `verify-full`. With sqlx, each mode that checks the issuer also checks the host name.
     pub url: String,
     /// The participant's cluster. Prepared transactions name the cluster and the participant, so several participants may share a database.
     pub cluster: ClusterId,

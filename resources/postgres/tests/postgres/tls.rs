@@ -44,6 +44,9 @@ async fn server_certificates_are_verified() {
         connect("localhost", mode, root).await.unwrap();
         let connected = connect("127.0.0.1", mode, root).await;
         assert_eq!(connected.is_ok(), ACCEPTS_OTHER_NAMES, "{connected:?}");
+        if let Err(error) = connected {
+            assert!(error.contains("also checks the host name"), "{error}");
+        }
     }
     connect("127.0.0.1", "require", None).await.unwrap();
     for (host, mode, root, expected) in [
