@@ -30,8 +30,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     Ok(())
 }
 
-/// Generates tonic's clients and servers. Calls that 0.1.0 lacks answer `UNIMPLEMENTED` by default, so that implementations of its server
-/// traits compile.
+/// Generates tonic's clients and servers. `GetBranch` and all calls of `Admin` answer `UNIMPLEMENTED` by default, so that
+/// implementations of 0.1.0's server traits compile.
 struct CompatibleServices;
 
 impl ServiceGenerator for CompatibleServices {

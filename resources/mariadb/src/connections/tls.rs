@@ -10,7 +10,7 @@ use rustls::pki_types::pem::PemObject as _;
 use thiserror::Error;
 use unanimo_core::normalize_pem;
 
-/// The trusted CA certificates cannot be read.
+/// The TLS settings are unusable.
 #[derive(Debug, Error)]
 pub enum TlsError {
     /// The file in `issuers` cannot be read, or has no certificate.
