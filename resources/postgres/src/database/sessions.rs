@@ -145,7 +145,10 @@ impl<D: Driver> Sessions<D> {
         // Probing idle connections gets half of the timeout, so that a dead connection leaves time to open a new one.
         let leasing = self.operations.lease(permit, self.operation_timeout / 2);
         let leased = timeout_at(deadline, leasing).await;
-        let leased = leased.map_err(|_| self.timeout_error())?;
+        let leased = leased.map_err(|_| {
+            let timeout = self.operation_timeout;
+            ResourceError::unavailable(format!("cannot connect to PostgreSQL within {timeout:?}"))
+        })?;
         leased.map(Some).map_err(ResourceError::unavailable)
     }
 

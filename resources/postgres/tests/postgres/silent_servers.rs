@@ -76,5 +76,5 @@ async fn the_wait_for_a_connection_and_the_login_share_one_deadline() {
     advance(Duration::from_secs(2)).await;
     let ended = second.now_or_never().expect("the call must end at its deadline");
     let error = ended.unwrap_err().to_string();
-    assert!(error.contains("took longer than"), "{error}");
+    assert!(error.contains("cannot connect to PostgreSQL within"), "{error}");
 }
