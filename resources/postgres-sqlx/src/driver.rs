@@ -10,7 +10,7 @@ use unanimo_postgres::tokio_postgres::Config;
 use unanimo_postgres::tokio_postgres::config::{ChannelBinding, TargetSessionAttrs};
 use unanimo_postgres::{BoxError, Cause, Driver, TlsError, Trust, read_root_pem, urls};
 
-use crate::version::{parse, simple_query};
+use crate::version::{VERIFIES_HOSTADDR, parse, simple_query};
 
 /// sqlx, as the driver of a [`PostgresManager`](unanimo_postgres::PostgresManager).
 pub struct Sqlx {
@@ -55,11 +55,17 @@ impl Driver for Sqlx {
                 Err(error) => failure = error,
             }
         }
-        if trust != self.trust && failure.to_string().contains("not valid for name") {
-            let remedy = "with sqlx this sslmode also checks the host name: connect by a name in the server's certificate";
-            return Err(format!("{failure}; {remedy}").into());
+        if !failure.to_string().contains("not valid for name") {
+            return Err(failure);
         }
-        Err(failure)
+        let remedy = if VERIFIES_HOSTADDR && !config.get_hostaddrs().is_empty() {
+            "this version of sqlx checks the certificate against hostaddr instead of host: remove hostaddr"
+        } else if trust != self.trust {
+            "with sqlx this sslmode also checks the host name: connect by a name in the server's certificate"
+        } else {
+            return Err(failure);
+        };
+        Err(format!("{failure}; {remedy}").into())
     }
 
     fn is_closed(connection: &PgConnection) -> bool {

@@ -48,6 +48,15 @@ async fn server_certificates_are_verified() {
             assert!(error.contains("also checks the host name"), "{error}");
         }
     }
+    for mode in ["verify-full", "verify-ca"] {
+        let connected = connect("localhost", &format!("{mode}&hostaddr=127.0.0.1"), root).await;
+        // Only sqlx 0.8 cannot keep the name and the address apart.
+        let is_refused = env!("CARGO_PKG_NAME") == "unanimo-postgres-sqlx08";
+        assert_eq!(connected.is_err(), is_refused, "{connected:?}");
+        if let Err(error) = connected {
+            assert!(error.contains("remove hostaddr"), "{error}");
+        }
+    }
     connect("127.0.0.1", "require", None).await.unwrap();
     for (host, mode, root, expected) in [
         ("127.0.0.1", "verify-full", root, "not valid for name"),
