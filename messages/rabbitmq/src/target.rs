@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use lapin::uri::{AMQPScheme, AMQPUri};
 use lapin::{AsyncTcpStream, ConnectionProperties};
 use percent_encoding::percent_decode_str;
@@ -87,8 +88,9 @@ impl Target {
         })
     }
 
-    pub(crate) async fn connect(&self) -> Result<Connection, Failure> {
-        self.with_timeout(self.open()).await?
+    /// Boxed, so that the client's generic IO loop is compiled here, and not again in each program that connects.
+    pub(crate) fn connect(&self) -> BoxFuture<'_, Result<Connection, Failure>> {
+        Box::pin(async { self.with_timeout(self.open()).await? })
     }
 
     /// Runs a step of the connection setup with a timeout.
