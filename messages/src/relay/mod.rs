@@ -1,5 +1,6 @@
 //! The relay: sends the messages of an outbox to a broker.
 
+mod any_publisher;
 #[cfg(feature = "mariadb")]
 mod gaps;
 #[cfg(feature = "postgres")]
@@ -19,6 +20,7 @@ mod store;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
@@ -27,6 +29,7 @@ use unanimo_core::participant::Backoff;
 
 use crate::outbox::header_problem;
 use crate::publisher::Publisher;
+use crate::relay::any_publisher::AnyPublisher;
 use crate::relay::metrics::RelayMetrics;
 use crate::relay::session::RelaySession;
 use crate::relay::store::OutboxDatabase;
@@ -67,26 +70,36 @@ impl Relay {
     ///
     /// See [`RelayError`]. Later failures of the database are retried.
     pub async fn start<P: Publisher>(options: RelayOptions, publisher: P) -> Result<Self, RelayError> {
-        if let Some(problem) = header_problem(&options.source) {
-            return Err(RelayError::Source { problem });
-        }
-        if options.follow_log && options.is_mariadb() {
-            return Err(RelayError::NoLog);
-        }
-        match options.is_mariadb() {
-            #[cfg(feature = "mariadb")]
-            true => {
-                let database = mariadb::MariaDbDatabase::new(&options).await?;
-                Ok(Self::run(database, publisher, options.in_flight))
+        Self::start_boxed(options, Arc::new(publisher)).await
+    }
+
+    /// [`start`](Self::start) without type parameters: the relay is compiled here, and not again in each program that runs one.
+    fn start_boxed(
+        options: RelayOptions,
+        publisher: Arc<dyn AnyPublisher>,
+    ) -> BoxFuture<'static, Result<Self, RelayError>> {
+        Box::pin(async move {
+            if let Some(problem) = header_problem(&options.source) {
+                return Err(RelayError::Source { problem });
             }
-            #[cfg(feature = "postgres")]
-            false => {
-                let database = postgres::PostgresDatabase::new(&options).await?;
-                Ok(Self::run(database, publisher, options.in_flight))
+            if options.follow_log && options.is_mariadb() {
+                return Err(RelayError::NoLog);
             }
-            #[cfg(not(all(feature = "mariadb", feature = "postgres")))]
-            _ => Err(options.not_compiled()),
-        }
+            match options.is_mariadb() {
+                #[cfg(feature = "mariadb")]
+                true => {
+                    let database = mariadb::MariaDbDatabase::new(&options).await?;
+                    Ok(Self::run(database, publisher, options.in_flight))
+                }
+                #[cfg(feature = "postgres")]
+                false => {
+                    let database = postgres::PostgresDatabase::new(&options).await?;
+                    Ok(Self::run(database, publisher, options.in_flight))
+                }
+                #[cfg(not(all(feature = "mariadb", feature = "postgres")))]
+                _ => Err(options.not_compiled()),
+            }
+        })
     }
 
     /// Shuts down gracefully: stops sending, waits a few seconds for messages in flight, and lets another relay take over.
@@ -98,11 +111,11 @@ impl Relay {
         }
     }
 
-    fn run<D: OutboxDatabase, P: Publisher>(database: D, publisher: P, in_flight: usize) -> Self {
+    fn run(database: impl OutboxDatabase, publisher: Arc<dyn AnyPublisher>, in_flight: usize) -> Self {
         let (stop, stopped) = watch::channel(false);
         let relay = RelayTask {
             database: Arc::new(database),
-            publisher: Arc::new(publisher),
+            publisher,
             in_flight: in_flight.max(1),
             metrics: Arc::new(RelayMetrics::new()),
             answered_at: watch::Sender::new(Instant::now()),
@@ -121,9 +134,9 @@ impl Drop for Relay {
     }
 }
 
-struct RelayTask<D, P> {
+struct RelayTask<D> {
     database: Arc<D>,
-    publisher: Arc<P>,
+    publisher: Arc<dyn AnyPublisher>,
     in_flight: usize,
     metrics: Arc<RelayMetrics>,
     /// When the database last answered.
@@ -131,10 +144,7 @@ struct RelayTask<D, P> {
 }
 
 /// Runs relay sessions, and retries with backoff after each failure.
-async fn run_sessions<D: OutboxDatabase, P: Publisher>(
-    relay: RelayTask<D, P>,
-    mut stop: watch::Receiver<bool>,
-) {
+async fn run_sessions<D: OutboxDatabase>(relay: RelayTask<D>, mut stop: watch::Receiver<bool>) {
     let (mut backoff, mut reported) = (Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF), String::new());
     loop {
         let begun = Instant::now();
@@ -162,12 +172,9 @@ async fn run_sessions<D: OutboxDatabase, P: Publisher>(
     }
 }
 
-impl<D: OutboxDatabase, P: Publisher> RelayTask<D, P> {
+impl<D: OutboxDatabase> RelayTask<D> {
     /// Runs one session, until the relay is stopped, or fails.
-    fn begin(
-        &self,
-        mut stop: watch::Receiver<bool>,
-    ) -> impl Future<Output = Result<(), BoxError>> + use<D, P> {
+    fn begin(&self, mut stop: watch::Receiver<bool>) -> impl Future<Output = Result<(), BoxError>> + use<D> {
         let (database, metrics) = (Arc::clone(&self.database), Arc::clone(&self.metrics));
         let answered_at = self.answered_at.clone();
         let session = RelaySession::new(
@@ -220,7 +227,7 @@ mod tests {
     async fn an_outage_of_the_database_is_logged_once_even_if_each_attempt_is_slow() {
         log::start();
         let begun = Instant::now();
-        let relay = Relay::run(FreezingDatabase { begun }, NullPublisher, 1);
+        let relay = Relay::run(FreezingDatabase { begun }, Arc::new(NullPublisher), 1);
         for outages in [1, 2] {
             sleep(Duration::from_secs(600)).await;
             let lines = log::lines(&["relay session failed", "the freezing database"]);

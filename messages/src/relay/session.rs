@@ -13,7 +13,8 @@ use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 use unanimo_core::participant::Backoff;
 
 use crate::causes::Causes;
-use crate::publisher::{PublishError, Publisher};
+use crate::publisher::PublishError;
+use crate::relay::any_publisher::AnyPublisher;
 use crate::relay::metrics::RelayMetrics;
 use crate::relay::queues::{OutboxRow, PublishOutcome, Queues};
 use crate::relay::store::Store;
@@ -47,8 +48,8 @@ const REPORTS: usize = 256;
 /// The result of a call to the broker.
 type Call = (OutboxRow, Result<(), PublishError>);
 
-pub(crate) struct RelaySession<P> {
-    publisher: Arc<P>,
+pub(crate) struct RelaySession {
+    publisher: Arc<dyn AnyPublisher>,
     queues: Queues,
     calls: JoinSet<Call>,
     /// Polling backoff while busy, because a broker may take a minute to reply. Reset when a message is read or confirmed.
@@ -62,9 +63,9 @@ pub(crate) struct RelaySession<P> {
     causes: HashMap<String, Causes>,
 }
 
-impl<P: Publisher> RelaySession<P> {
+impl RelaySession {
     pub(crate) fn new(
-        publisher: Arc<P>,
+        publisher: Arc<dyn AnyPublisher>,
         in_flight: usize,
         metrics: Arc<RelayMetrics>,
         answered_at: watch::Sender<Instant>,
@@ -246,8 +247,8 @@ impl<P: Publisher> RelaySession<P> {
 }
 
 /// Sends a message. If the publisher panics, the message counts as refused.
-async fn call<P: Publisher>(publisher: Arc<P>, row: OutboxRow) -> Call {
-    let publishing = async { timeout(CALL_TIMEOUT, publisher.publish(&row.message)).await };
+async fn call(publisher: Arc<dyn AnyPublisher>, row: OutboxRow) -> Call {
+    let publishing = async { timeout(CALL_TIMEOUT, publisher.publish_boxed(&row.message)).await };
     let result = match AssertUnwindSafe(publishing).catch_unwind().await {
         Ok(Ok(result)) => result,
         Ok(Err(_)) => Err(PublishError::Unavailable {
@@ -273,6 +274,7 @@ pub(crate) mod tests {
     use super::*;
     use crate::log;
     use crate::message::Message;
+    use crate::publisher::Publisher;
     use crate::relay::queues::Refusal;
     use crate::relay::queues::tests::row;
     use crate::relay::store::Page;
@@ -322,7 +324,7 @@ pub(crate) mod tests {
         }
     }
 
-    fn session<P: Publisher>(publisher: Arc<P>, in_flight: usize) -> RelaySession<P> {
+    fn session(publisher: Arc<impl Publisher>, in_flight: usize) -> RelaySession {
         let answered_at = watch::Sender::new(Instant::now());
         RelaySession::new(publisher, in_flight, Arc::new(RelayMetrics::new()), answered_at)
     }
