@@ -5,16 +5,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::runtime::Handle;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep_until, timeout_at};
 use tonic::{Code, Request, Status};
 use unanimo_core::mutants::{self, Mutant};
-use unanimo_core::{CallEnd, EarlierCall, LastRefusal};
 use unanimo_proto::transport::certificate_refused;
 use unanimo_proto::{ErrorReason, describe, is_tls_required, never_sent, not_sent};
 
-use crate::node::{Connection, NodeClient, request_with_deadline};
+use crate::ClientOptions;
+use crate::node::{Connection, Node, NodeClient, request_with_deadline};
 use crate::nodes::{CancellationGuard, Nodes};
-use crate::{CallError, ClientOptions};
+use crate::retry_failure::RetryFailure;
 
 /// Upper limit for timeouts, so that adding one to an instant cannot overflow.
 pub(crate) const MAX_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
@@ -22,26 +22,6 @@ pub(crate) const MAX_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
 /// With only one address, a call ends after this many consecutive TLS or certificate failures. One failure is not conclusive, because
 /// several nodes may be behind the address.
 const REFUSALS_AT_ONE_ADDRESS: usize = 3;
-
-/// Why the retry loop ended without an answer.
-pub(crate) enum RetryFailure {
-    /// The last attempt was refused permanently, or it was refused with `PREMATURE` and no time was left for a retry.
-    Refused {
-        reason: ErrorReason,
-        message: String,
-        /// Whether an earlier attempt may have had an effect.
-        may_have_started: bool,
-        waited: Duration,
-    },
-    /// The call timed out, no node accepts connections from this client, or the call was made outside a tokio runtime.
-    NoAnswer {
-        reason: ErrorReason,
-        /// Whether an attempt may have had an effect. If not, each coordinator was unreachable or refused the call temporarily.
-        may_have_started: bool,
-        waited: Duration,
-        last_error: String,
-    },
-}
 
 /// Makes calls, with retries and failover.
 #[derive(Clone)]
@@ -79,24 +59,10 @@ impl Attempts {
         timeout: Duration,
         attempt: impl Fn(Arc<Connection>, Instant) -> F,
     ) -> Result<A, RetryFailure> {
-        let started = Instant::now();
-        if let Err(error) = Handle::try_current() {
-            return Err(RetryFailure::NoAnswer {
-                reason: ErrorReason::BadState,
-                may_have_started: false,
-                waited: started.elapsed(),
-                last_error: format!("calls must be made inside a tokio runtime: {error}"),
-            });
-        }
-        let deadline = started + timeout.min(MAX_TIMEOUT);
-        let mut backoff = self.options.first_pause;
-        let mut may_have_started = false;
-        // The nodes with which this client has had a TLS or certificate failure. Any other error clears the set.
-        let mut tls_failed = BTreeSet::new();
-        let mut refusals = 0;
+        let mut state = RetryState::start(self, timeout)?;
         loop {
             let (index, node) = self.nodes.preferred();
-            let until = deadline.min(Instant::now() + self.options.attempt_timeout.min(MAX_TIMEOUT));
+            let until = state.attempt_deadline();
             let answered = match node.connection() {
                 Ok(connection) => {
                     let cancellation = CancellationGuard::new(&self.nodes, index);
@@ -113,90 +79,150 @@ impl Attempts {
                 }
                 Err(bad) => Err(not_sent(bad.to_string())),
             };
-            let error = match answered {
+            let resume = match answered {
                 Ok(answer) => {
                     self.nodes.note_foreign(index, false);
                     self.nodes.note_answered(index);
                     node.note_accepted();
                     return Ok(answer);
                 }
-                Err(error) => error,
+                Err(error) => state.after_failure(index, &node, &error)?,
             };
-            let reason = unanimo_proto::reason_of(&error);
-            if let Some(reason) = reason {
-                self.nodes
-                    .note_foreign(index, reason == ErrorReason::WrongCluster);
+            sleep_until(resume).await;
+        }
+    }
+}
+
+/// The state of a call between its attempts.
+struct RetryState<'a> {
+    nodes: &'a Nodes,
+    options: &'a ClientOptions,
+    started: Instant,
+    deadline: Instant,
+    backoff: Duration,
+    may_have_started: bool,
+    /// The nodes with which this call has had a TLS or certificate failure. Any other error clears the set.
+    tls_failed: BTreeSet<usize>,
+    /// The number of consecutive TLS or certificate failures.
+    tls_failures: usize,
+}
+
+impl<'a> RetryState<'a> {
+    fn start(attempts: &'a Attempts, timeout: Duration) -> Result<Self, RetryFailure> {
+        let started = Instant::now();
+        if let Err(error) = Handle::try_current() {
+            return Err(RetryFailure::NoAnswer {
+                reason: ErrorReason::BadState,
+                may_have_started: false,
+                waited: started.elapsed(),
+                last_error: format!("calls must be made inside a tokio runtime: {error}"),
+            });
+        }
+        Ok(Self {
+            nodes: &attempts.nodes,
+            options: &attempts.options,
+            started,
+            deadline: started + timeout.min(MAX_TIMEOUT),
+            backoff: attempts.options.first_pause,
+            may_have_started: false,
+            tls_failed: BTreeSet::new(),
+            tls_failures: 0,
+        })
+    }
+
+    /// The deadline of an attempt that starts now.
+    fn attempt_deadline(&self) -> Instant {
+        let timeout = self.options.attempt_timeout.min(MAX_TIMEOUT);
+        self.deadline.min(Instant::now() + timeout)
+    }
+
+    /// Handles a failed attempt at the node with this index. Returns the time of the next attempt, or the failure that ends the call.
+    fn after_failure(&mut self, index: usize, node: &Node, error: &Status) -> Result<Instant, RetryFailure> {
+        let reason = unanimo_proto::reason_of(error);
+        if let Some(reason) = reason {
+            self.nodes
+                .note_foreign(index, reason == ErrorReason::WrongCluster);
+        }
+        let last_error = format!("{}: {}", node.address(), describe(error));
+        tracing::debug!(error = last_error, "attempt failed");
+        let waited = self.started.elapsed();
+        let refused = |reason, may_have_started| RetryFailure::Refused {
+            reason,
+            message: error.message().to_owned(),
+            may_have_started,
+            waited,
+        };
+        if certificate_refused(error) || is_tls_required(error) {
+            self.note_tls_failure(index, node, error);
+        } else {
+            self.tls_failed.clear();
+            self.tls_failures = 0;
+            if reason.is_some() {
+                self.nodes.note_answered(index);
             }
-            let last_error = format!("{}: {}", node.address(), describe(&error));
-            tracing::debug!(error = last_error, "attempt failed");
-            let waited = started.elapsed();
-            let refused = |reason, may_have_started| RetryFailure::Refused {
-                reason,
-                message: error.message().to_owned(),
-                may_have_started,
-                waited,
-            };
-            if certificate_refused(&error) || is_tls_required(&error) {
-                tls_failed.insert(index);
-                refusals += 1;
-                if self.nodes.avoid_refused(index) {
-                    tracing::warn!(
-                        coordinator = node.address(),
-                        error = describe(&error),
-                        "TLS or certificate mismatch with a coordinator; failing over"
-                    );
-                }
-            } else {
-                tls_failed.clear();
-                refusals = 0;
-                if reason.is_some() {
-                    self.nodes.note_answered(index);
-                }
-            }
-            let all_refuse = match self.nodes.count() {
-                1 => refusals == REFUSALS_AT_ONE_ADDRESS,
-                count => tls_failed.len() == count,
-            };
-            if let Some(reason) = reason.filter(|reason| reason.is_final())
-                && (tls_failed.is_empty() || all_refuse)
-            {
-                // Perhaps only this node is misconfigured, so the next call goes to another one.
-                let is_forbidden = error.code() == Code::PermissionDenied;
-                if reason == ErrorReason::WrongCluster || (is_forbidden && node.note_forbidden()) {
-                    self.nodes.avoid(index);
-                }
-                return Err(refused(reason, may_have_started));
-            }
-            may_have_started |= !started_nothing(&error);
-            let no_answer = |reason| RetryFailure::NoAnswer {
-                reason,
-                may_have_started,
-                waited,
-                last_error,
-            };
-            // With the planted bug M21 (a missing reply counts as an abort), stops here: a retry would find the outcome and hide the bug.
-            if mutants::is_on(Mutant::M21) && may_have_started {
-                return Err(no_answer(ErrorReason::NoLeader));
-            }
-            if !matches!(reason, Some(ErrorReason::Overloaded)) {
+        }
+        if let Some(reason) = reason.filter(|reason| reason.is_final())
+            && (self.tls_failed.is_empty() || self.all_refuse())
+        {
+            // Perhaps only this node is misconfigured, so the next call goes to another one.
+            let is_forbidden = error.code() == Code::PermissionDenied;
+            if reason == ErrorReason::WrongCluster || (is_forbidden && node.note_forbidden()) {
                 self.nodes.avoid(index);
             }
-            if all_refuse {
-                return Err(no_answer(ErrorReason::BadState));
-            }
-            // A retry-after hint of zero must not cause a busy loop.
-            let hint = unanimo_proto::retry_after(&error).map(|hint| hint.max(self.options.first_pause));
-            let resume = Instant::now() + hint.unwrap_or(backoff).min(MAX_TIMEOUT);
-            if resume >= deadline {
-                return Err(match reason {
-                    // Reports `PREMATURE` instead of a timeout, because an operator has to correct a clock.
-                    Some(reason @ ErrorReason::Premature) => refused(reason, may_have_started),
-                    _ => no_answer(reason.unwrap_or(ErrorReason::NoLeader)),
-                });
-            }
-            tokio::time::sleep_until(resume).await;
-            backoff = backoff.saturating_mul(2).min(self.options.longest_pause);
+            return Err(refused(reason, self.may_have_started));
         }
+        self.may_have_started |= !started_nothing(error);
+        let may_have_started = self.may_have_started;
+        let no_answer = |reason| RetryFailure::NoAnswer {
+            reason,
+            may_have_started,
+            waited,
+            last_error,
+        };
+        // With the planted bug M21 (a missing reply counts as an abort), stops here: a retry would find the outcome and hide the bug.
+        if mutants::is_on(Mutant::M21) && may_have_started {
+            return Err(no_answer(ErrorReason::NoLeader));
+        }
+        if !matches!(reason, Some(ErrorReason::Overloaded)) {
+            self.nodes.avoid(index);
+        }
+        if self.all_refuse() {
+            return Err(no_answer(ErrorReason::BadState));
+        }
+        self.next_attempt(error).ok_or_else(|| match reason {
+            // Reports `PREMATURE` instead of a timeout, because an operator has to correct a clock.
+            Some(reason @ ErrorReason::Premature) => refused(reason, may_have_started),
+            _ => no_answer(reason.unwrap_or(ErrorReason::NoLeader)),
+        })
+    }
+
+    fn note_tls_failure(&mut self, index: usize, node: &Node, error: &Status) {
+        self.tls_failed.insert(index);
+        self.tls_failures += 1;
+        if self.nodes.avoid_refused(index) {
+            tracing::warn!(
+                coordinator = node.address(),
+                error = describe(error),
+                "TLS or certificate mismatch with a coordinator; failing over"
+            );
+        }
+    }
+
+    /// Whether no node accepts connections from this client.
+    fn all_refuse(&self) -> bool {
+        match self.nodes.count() {
+            1 => self.tls_failures == REFUSALS_AT_ONE_ADDRESS,
+            count => self.tls_failed.len() == count,
+        }
+    }
+
+    /// The time of the next attempt, from the error's retry hint or the backoff. None if that time is not before the deadline.
+    fn next_attempt(&mut self, error: &Status) -> Option<Instant> {
+        // A retry-after hint of zero must not cause a busy loop.
+        let hint = unanimo_proto::retry_after(error).map(|hint| hint.max(self.options.first_pause));
+        let resume = Instant::now() + hint.unwrap_or(self.backoff).min(MAX_TIMEOUT);
+        self.backoff = self.backoff.saturating_mul(2).min(self.options.longest_pause);
+        (resume < self.deadline).then_some(resume)
     }
 }
 
@@ -216,90 +242,4 @@ fn started_nothing(error: &Status) -> bool {
         Some(ErrorReason::Overloaded | ErrorReason::NoLeader | ErrorReason::Premature)
     ) || never_sent(error)
         || is_tls_required(error)
-}
-
-impl RetryFailure {
-    /// Reclassifies the failure of a call that may lead to a commit. A refusal proves nothing about earlier attempts, so it becomes
-    /// `NoAnswer` if one of them may have started the transaction. The exception is `EXPIRED`, after which nothing more happens under the
-    /// id. If no attempt has started anything, `NoAnswer` becomes `Refused`, but only for a first call: an earlier call may have committed,
-    /// which leaves the outcome unknown.
-    pub(crate) fn of_transaction(self, earlier: EarlierCall) -> Self {
-        match (self.call_end(earlier), self) {
-            (
-                CallEnd::Unknown,
-                Self::Refused {
-                    reason,
-                    message,
-                    may_have_started,
-                    waited,
-                },
-            ) => Self::NoAnswer {
-                reason,
-                may_have_started,
-                waited,
-                last_error: format!("{}: {message}", reason.as_str()),
-            },
-            (
-                CallEnd::NotStarted,
-                Self::NoAnswer {
-                    reason,
-                    waited,
-                    last_error,
-                    ..
-                },
-            ) => Self::Refused {
-                reason,
-                message: format!(
-                    "no coordinator accepted the request within {waited:?}; the last error was: {last_error}"
-                ),
-                may_have_started: false,
-                waited,
-            },
-            (_, unchanged) => unchanged,
-        }
-    }
-
-    /// What the failure proves about a transaction that the call may have started.
-    pub(crate) fn call_end(&self, earlier: EarlierCall) -> CallEnd {
-        match self {
-            Self::Refused {
-                reason,
-                may_have_started,
-                ..
-            } => {
-                let refusal = match reason {
-                    ErrorReason::Expired => LastRefusal::Expired,
-                    ErrorReason::Premature => LastRefusal::Premature,
-                    _ => LastRefusal::Permanent,
-                };
-                CallEnd::of(earlier, *may_have_started, Some(refusal))
-            }
-            Self::NoAnswer { may_have_started, .. } => CallEnd::of(earlier, *may_have_started, None),
-        }
-    }
-}
-
-/// Appends a caveat to the message of a refusal: an earlier call may still commit.
-pub(crate) fn with_commit_caveat(earlier: EarlierCall, message: String) -> String {
-    match earlier {
-        EarlierCall::None | EarlierCall::Join => message,
-        EarlierCall::SameKey => format!(
-            "{message}; if an earlier call under this key got no reply, its transaction may still commit: fix the cause and submit the \
-             same branches under the same key again"
-        ),
-        EarlierCall::SameId => format!(
-            "{message}; if an earlier call with this id got no reply, the transaction may still commit: ask for its outcome by id"
-        ),
-    }
-}
-
-impl From<RetryFailure> for CallError {
-    fn from(failure: RetryFailure) -> Self {
-        match failure {
-            RetryFailure::Refused { reason, message, .. } => Self::Refused { reason, message },
-            RetryFailure::NoAnswer {
-                waited, last_error, ..
-            } => Self::NoAnswer { waited, last_error },
-        }
-    }
 }

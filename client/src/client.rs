@@ -24,10 +24,11 @@ use unanimo_proto::{
 };
 use unanimo_trace::{Span, SpanKind};
 
-use crate::attempts::{Attempts, RetryFailure, with_commit_caveat};
+use crate::attempts::Attempts;
 use crate::new_ids::{NEW_IDS, new_id, wrong_clock};
 use crate::node::{Connection, NodeClient};
 use crate::nodes::Nodes;
+use crate::retry_failure::{RetryFailure, with_commit_caveat};
 use crate::{CallError, ClientError, ClientOptions, CommitError, SubmitError};
 
 /// Names of the client's spans. Each span covers all attempts of a call.

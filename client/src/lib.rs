@@ -54,6 +54,7 @@ mod node;
 mod nodes;
 mod options;
 mod preference;
+mod retry_failure;
 
 pub use client::Client;
 pub use error::{CallError, ClientError, CommitError, Doom, SubmitError};
