@@ -59,7 +59,8 @@ impl Driver for Sqlx {
             return Err(failure);
         }
         let remedy = if VERIFIES_HOSTADDR && !config.get_hostaddrs().is_empty() {
-            "this version of sqlx checks the certificate against hostaddr instead of host: remove hostaddr"
+            "this version of sqlx checks the certificate against hostaddr instead of host: set host to a name in the server's \
+             certificate, and remove hostaddr"
         } else if trust != self.trust {
             "with sqlx this sslmode also checks the host name: connect by a name in the server's certificate"
         } else {

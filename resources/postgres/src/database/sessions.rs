@@ -147,7 +147,9 @@ impl<D: Driver> Sessions<D> {
         let leased = timeout_at(deadline, leasing).await;
         let leased = leased.map_err(|_| {
             let timeout = self.operation_timeout;
-            ResourceError::unavailable(format!("cannot connect to PostgreSQL within {timeout:?}"))
+            ResourceError::unavailable(format!(
+                "cannot connect to PostgreSQL within {timeout:?}, including the wait for a free connection"
+            ))
         })?;
         leased.map(Some).map_err(ResourceError::unavailable)
     }
