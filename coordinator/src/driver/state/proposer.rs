@@ -4,6 +4,7 @@
 //! are in flight: enough to keep disk and network busy, yet a decision waits for at most one replication round. Commands may linger for the
 //! next batch, and acknowledgements of the same members are merged into one command.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -167,12 +168,14 @@ fn add(entry: &mut Vec<QueuedCommand>, next: QueuedCommand) {
 /// Collects commands until the earliest linger expires, or the batch is large enough. False once the queue is closed and no command is
 /// left.
 async fn collect(pending: &mut mpsc::Receiver<QueuedCommand>, entry: &mut Vec<QueuedCommand>) -> bool {
-    let (mut due, mut batch_size): (Option<Instant>, usize) = (None, 0);
+    let (mut is_lingering, mut batch_size) = (false, 0);
+    // One timer serves the whole batch, because registering a timer may cost a system call.
+    let mut due = pin!(sleep_until(Instant::now()));
     loop {
-        // Both arms are cancel safe: a cancelled `recv` takes no command, and the sleep is created again.
+        // Both arms are cancel safe: a cancelled `recv` takes no command.
         let next = tokio::select! {
             next = pending.recv() => next,
-            () = sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => return true,
+            () = &mut due, if is_lingering => return true,
         };
         let Some(next) = next else {
             return !entry.is_empty();
@@ -184,7 +187,10 @@ async fn collect(pending: &mut mpsc::Receiver<QueuedCommand>, entry: &mut Vec<Qu
             return true;
         }
         let until = Instant::now() + linger;
-        due = Some(due.map_or(until, |due| due.min(until)));
+        if !is_lingering || until < due.deadline() {
+            due.as_mut().reset(until);
+            is_lingering = true;
+        }
     }
 }
 
