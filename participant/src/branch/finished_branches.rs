@@ -1,6 +1,7 @@
 //! Finished branches: they move from memory to the branch table, and are forgotten once they are closed (R7).
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::time::sleep;
 use unanimo_core::TransactionId;
@@ -13,6 +14,12 @@ use crate::lifecycle::Lifecycle;
 use crate::resource_manager::{EndedTransactions, ResourceCalls};
 use crate::storage::Store;
 use crate::{DiskExecutor, ParticipantOptions, StopReason};
+
+/// Delay after the backlog for the branch table is drained, so that the next batch can fill. Each batch wakes a blocking thread.
+const FLUSH_DELAY: Duration = Duration::from_millis(20);
+
+/// With a lower [`unremembered`](ParticipantOptions::unremembered) there is no delay, because the backlog could reach that limit.
+const MIN_BACKLOG_LIMIT: usize = 8192;
 
 pub(crate) struct FinishedBranches {
     branches: Arc<Branches>,
@@ -43,7 +50,7 @@ impl FinishedBranches {
         }
     }
 
-    /// Moves finished branches from memory to the branch table, in one batch per forced write.
+    /// Moves finished branches from memory to the branch table, in batches.
     pub(crate) async fn flush_finished(self: Arc<Self>) {
         let (store, lifecycle) = (&self.store, &self.lifecycle);
         loop {
@@ -54,6 +61,12 @@ impl FinishedBranches {
             }
             if let Err(reason) = self.flush_all().await {
                 return lifecycle.stop(reason);
+            }
+            if self.options.unremembered >= MIN_BACKLOG_LIMIT {
+                tokio::select! {
+                    () = lifecycle.stopping() => return,
+                    () = sleep(FLUSH_DELAY) => {}
+                }
             }
         }
     }
