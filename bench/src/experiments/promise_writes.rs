@@ -60,8 +60,9 @@ async fn count_on_postgres(url: &str) -> Result<i64, BoxError> {
     let standing = journal.heartbeat(UNUSED_ADDRESS).await?;
     journal.confirm(standing.witness.generation, None).await?;
     for (transaction, change) in changes() {
-        prepare(&bank, transaction, change).await?;
         let record = Bytes::from_static(&[0; 200]);
+        journal.announce(transaction, RequestHash::NONE, &|| record.clone());
+        prepare(&bank, transaction, change).await?;
         let promised = journal.promise(transaction, RequestHash::NONE, record).await?;
         if !matches!(promised, Promise::Yes(_)) {
             return Err(format!("the bank refused to promise {change:?}: {promised:?}").into());

@@ -48,6 +48,10 @@ impl SharedJournal for PromiseLog {
         self.inner.confirm(generation, identity)
     }
 
+    fn announce(&self, transaction: TransactionId, request: RequestHash, record: &dyn Fn() -> Bytes) {
+        self.inner.announce(transaction, request, record);
+    }
+
     fn leave(&self) -> JournalFuture<'_, ()> {
         self.inner.leave()
     }

@@ -36,7 +36,7 @@ pub(crate) enum JournaledBranch {
     Committed {
         request_hash: RequestHash,
     },
-    /// The record exists, but the database has no prepared work for it: the promise was refused before its Yes was sent, or is lost.
+    /// The record exists, but the database has no prepared work for it: the branch never voted Yes, or its promise is lost.
     Unprepared {
         promise: Prepared,
         witness: Witness,
@@ -52,6 +52,10 @@ impl ResourceCalls {
         operation: &Operation,
         request: PrepareRequest,
     ) -> Option<Resolution> {
+        let record = || encode_promise(shared, transaction, request.clone()).1;
+        shared
+            .journal
+            .announce(transaction, request.request_hash, &record);
         loop {
             let reason = match self.try_prepare(transaction, operation).await? {
                 Ok(Resolution::Yes { redo }) => {
@@ -187,10 +191,7 @@ impl ResourceCalls {
             });
         }
         let (hash, deadline) = (request.request_hash, request.deadline);
-        // The redo is empty, because the database keeps what a commit needs.
-        let promise = request.into_promise(Bytes::new(), shared.clock.now());
-        let record = Record::Prepared(transaction, promise.clone());
-        let record = encode_participant_record(&shared.participant, &record);
+        let (promise, record) = encode_promise(shared, transaction, request);
         let call = async { shared.journal.promise(transaction, hash, record).await };
         let reason = match self.supervisor.attempt(transaction, "promise", call).await {
             Ok(Promise::Yes(witness)) => return Some(Resolution::Promised { promise, witness }),
@@ -327,6 +328,18 @@ impl ResourceCalls {
             .retry_until_done("sync", || Box::pin(shared.sync()))
             .await
     }
+}
+
+/// The promise for a request, and its record for the shared journal.
+fn encode_promise(
+    shared: &SharedCalls,
+    transaction: TransactionId,
+    request: PrepareRequest,
+) -> (Prepared, Bytes) {
+    // The redo is empty, because the database keeps what a commit needs.
+    let promise = request.into_promise(Bytes::new(), shared.clock.now());
+    let record = Record::Prepared(transaction, promise.clone());
+    (promise, encode_participant_record(&shared.participant, &record))
 }
 
 /// Decodes a promise. None if a newer software version wrote the record, which can happen because processes of two versions may share the
