@@ -11,7 +11,7 @@ use tonic::Streaming;
 use unanimo_core::mutants::{self, Mutant};
 use unanimo_proto::internal as wire;
 
-use super::coalesce_commits::CoalesceCommits;
+use super::append_batcher::{AppendBatcher, MatchIndex};
 use super::peer::{RaftPeer, RpcError, malformed, not_sent};
 use crate::raft::adapter::convert::append;
 use crate::raft::adapter::type_config::TypeConfig;
@@ -34,7 +34,8 @@ where
         };
         Some(first)
     };
-    let requests = futures::stream::iter(first).chain(CoalesceCommits::new(input));
+    let matched = MatchIndex::default();
+    let requests = futures::stream::iter(first).chain(AppendBatcher::new(input, matched.clone()));
     let (replies, requests) = match open(peer, requests).await {
         Ok(opened) => opened,
         Err(error) => {
@@ -46,6 +47,7 @@ where
         peer,
         replies,
         requests,
+        matched,
         received: 0,
         ended: false,
     };
@@ -96,6 +98,7 @@ struct ReplyStream<'a> {
     peer: &'a mut RaftPeer,
     replies: Streaming<wire::AppendReply>,
     requests: RequestProgress,
+    matched: MatchIndex,
     received: u64,
     ended: bool,
 }
@@ -113,7 +116,10 @@ impl ReplyStream<'_> {
             Some(result) => result,
             None => Err(not_sent(self.requests.refusal.get()?.clone())),
         };
-        self.ended = !matches!(result, Ok(Ok(_)));
+        match &result {
+            Ok(Ok(matched)) => self.matched.advance(*matched),
+            Ok(Err(_)) | Err(_) => self.ended = true,
+        }
         Some((result, self))
     }
 

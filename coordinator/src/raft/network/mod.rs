@@ -1,9 +1,9 @@
 //! Raft's messages between nodes: the client, the service, the addresses of nodes, and the failure detector for the leader.
 
 pub(super) mod addresses;
+pub(super) mod append_batcher;
 mod append_stream;
 mod client;
-pub(super) mod coalesce_commits;
 mod connection_pool;
 pub(super) mod leader_contact;
 pub(super) mod leader_watch;

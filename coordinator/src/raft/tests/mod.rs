@@ -1,7 +1,7 @@
 //! Tests of the module as a whole: openraft's suite on our storage, crashes at every disk operation, and clusters.
 
+mod append_batcher;
 mod cluster;
-mod coalesce_commits;
 mod connection_pool;
 mod crash;
 mod fixture;
