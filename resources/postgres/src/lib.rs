@@ -64,7 +64,7 @@ mod server;
 pub use branch::operation::Queries;
 pub use checks::check::ServerError;
 pub use connections::connection_string::{Roots, Trust, UrlError, urls};
-pub use connections::driver::{Answer, BoxError, Cause, Driver};
+pub use connections::driver::{BoxError, Cause, Driver};
 pub use connections::sql::{Sql, TokioPostgres};
 pub use connections::target::ConnectionError;
 pub use connections::tls::TlsError;

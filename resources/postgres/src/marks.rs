@@ -2,12 +2,9 @@
 //!
 //! After a crash the mark shows whether a missing prepared transaction was committed, or rolled back by hand.
 
-use std::sync::LazyLock;
-
 use unanimo_core::RequestHash;
 use unanimo_participant::TransactionId;
 
-use crate::connections::statements::Statement;
 use crate::names::{Incarnation, Names, literal};
 
 /// The name of the table. The server finds it by the connection's `search_path`.
@@ -43,17 +40,20 @@ pub(crate) const KEEP_SYNCHRONOUS_COMMIT: &str = "select set_config('synchronous
 /// Inserts the mark. Disables the statement timeout: if it interrupted a `PREPARE TRANSACTION` that waits for a synchronous standby, the
 /// server would report success.
 ///
-/// Parameters: the participant, the incarnation that prepares, and, for a participant without a data folder, the hash of the request.
-pub(crate) static INSERT: Statement = Statement {
-    name: "unanimo_mark",
-    types: "text, text, text",
-    sql: LazyLock::new(|| {
-        format!(
-            "insert into {TABLE} select $1, {OPEN_TRANSACTION_ID}, $2, nullif($3, '') \
-             where set_config('statement_timeout', '0', true) is not null and {FORCE_SYNCHRONOUS_COMMIT} is not null"
-        )
-    }),
-};
+/// `request` is an SQL expression: the hash of the request, or null for a participant with a data folder. The statement reads each setting
+/// first, because that is cheaper than setting it.
+pub(crate) fn insert(table: &str, names: &Names, incarnation: Incarnation, request: &str) -> String {
+    let participant = literal(&names.owner());
+    format!(
+        "insert into {table} select {participant}, {OPEN_TRANSACTION_ID}, '{incarnation}', {request} \
+         where (current_setting('statement_timeout') = '0' or set_config('statement_timeout', '0', true) is not null) \
+         and (current_setting('synchronous_commit') <> 'off' or set_config('synchronous_commit', 'on', true) is not null)"
+    )
+}
+
+/// Reads the table's name with its schema, quoted for SQL.
+pub(crate) const QUALIFIED_NAME: &str =
+    "select (pg_identify_object('pg_class'::regclass, 'unanimo_marks'::regclass, 0)).identity";
 
 /// Wraps statements that read the table: see [`after_lock`].
 pub(crate) fn reading(statements: &str) -> String {

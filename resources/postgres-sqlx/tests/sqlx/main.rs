@@ -15,6 +15,8 @@ mod cancelled_waits;
 mod cluster;
 mod copy;
 mod driver;
+#[path = "../../../postgres/tests/postgres/early_records.rs"]
+mod early_records;
 mod environment;
 #[path = "../../../postgres/tests/postgres/guards.rs"]
 mod guards;

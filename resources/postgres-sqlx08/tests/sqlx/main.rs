@@ -17,6 +17,8 @@ mod cluster;
 mod copy;
 #[path = "../../../postgres-sqlx/tests/sqlx/driver.rs"]
 mod driver;
+#[path = "../../../postgres/tests/postgres/early_records.rs"]
+mod early_records;
 #[path = "../../../postgres/tests/postgres/guards.rs"]
 mod guards;
 #[path = "../../../postgres/tests/postgres/holds.rs"]

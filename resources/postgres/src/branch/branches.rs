@@ -6,7 +6,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use unanimo_participant::TransactionId;
 
 use super::session::Session;
-use crate::connections::driver::{Answer, Driver};
+use crate::connections::driver::Driver;
 
 /// A branch that may have locks or changes at the server.
 pub(crate) enum Branch<D: Driver> {
@@ -38,14 +38,6 @@ pub(crate) struct Call<'a, D: Driver> {
     is_finished: bool,
 }
 
-/// A branch whose SQL transaction is open, or whose `begin` is still pending.
-pub(crate) struct BranchSession<'a, D: Driver> {
-    pub(crate) session: Session<D>,
-    pub(crate) call: Call<'a, D>,
-    /// The pending reply to the `begin`. None if it has arrived.
-    pub(crate) answer: Option<Answer>,
-}
-
 impl<D: Driver> Default for Branches<D> {
     fn default() -> Self {
         Self(Mutex::default())
@@ -75,6 +67,12 @@ impl<D: Driver> Branches<D> {
         unrecorded
             .filter(|branch| matches!(branch, Branch::Working(_)))
             .count()
+    }
+
+    /// The number of branches with a running call.
+    pub(crate) fn count_running(&self) -> usize {
+        let is_running = |branch: &&Branch<D>| matches!(branch, Branch::Working(_) | Branch::Recorded(_));
+        self.lock().values().filter(is_running).count()
     }
 
     /// Takes the open SQL transaction of a branch.

@@ -1,5 +1,6 @@
 //! A branch's SQL transaction from the first operation to the vote, and the registry of this run's branches.
 
+pub(crate) mod begin;
 pub(crate) mod branches;
 pub(crate) mod lock_holders;
 pub(crate) mod operation;

@@ -2,18 +2,18 @@
 
 use tokio::time::timeout;
 use tokio_postgres::error::SqlState;
-use unanimo_core::RequestHash;
+use unanimo_core::table::Witness;
+use unanimo_core::{BUSY, RequestHash};
 use unanimo_participant::{ResourceError, TransactionId};
 
-use super::settings::{Scope, SessionSettings};
 use super::standby_barrier;
-use crate::connections::driver::{Answer, BoxError, Cause, Driver};
+use crate::connections::driver::{BoxError, Cause, Driver};
 use crate::connections::echo::Echo;
 use crate::connections::failure::{Failure, causes, is_stale};
 use crate::connections::pool::Lease;
-use crate::journal::tables;
+use crate::journal::early_records::EarlyRecord;
 use crate::marks::{self, SETTING};
-use crate::names::{Incarnation, identifier, literal};
+use crate::names::{Incarnation, Names, identifier, literal};
 use crate::server::{Server, TIMEOUT};
 
 const ENDED: &str = "the operation ended its SQL transaction itself (COMMIT or ROLLBACK; committed changes are not rolled \
@@ -27,6 +27,12 @@ const FOREIGN: &str =
 const END_UNCHANGED: &str = "select 1 from pg_foreign_table where (ftrelid in (select relation from pg_locks \
                              where pid = pg_backend_pid() and mode <> 'AccessShareLock')) is true; rollback";
 
+/// Fires deferred triggers. Precedes a reset, because they need the service's role and `search_path`.
+const FIRE_TRIGGERS: &str = "set constraints all immediate";
+
+/// The name of the prepared statement for [`marks::insert`].
+const INSERT_MARK: &str = "unanimo_mark";
+
 const ROLLED_BACK: Echo = Echo("rolled back");
 
 /// An open SQL transaction. Dropping it closes the connection, and the server rolls back.
@@ -38,6 +44,7 @@ pub(crate) struct Session<D: Driver> {
     /// Whether the connection must not be reused: its replies may lag, or it has cached statements that a schema migration has
     /// invalidated. sqlx 0.8 never evicts them.
     is_stale: bool,
+    early_record: Option<EarlyRecord>,
 }
 
 /// The result of a vote request.
@@ -56,83 +63,26 @@ pub(crate) enum PrepareResult {
 }
 
 impl<D: Driver> Session<D> {
-    /// Begins the SQL transaction. `lock` is the key of the branch's lock, if the participant has no data folder. Returns None
-    /// if another process holds this lock.
-    pub(crate) async fn begin(
-        lease: Lease<D::Connection>,
-        transaction: TransactionId,
-        application: String,
-        settings: SessionSettings,
-        lock: Option<u64>,
-    ) -> Result<Option<Self>, Failure> {
-        let sending = Self::send_begin(lease, transaction, application, settings, lock);
-        let (session, answer) = sending.await?;
-        let Some(mut session) = session.begun(answer.await).await? else {
-            return Ok(None);
-        };
-        if session.lease.is_pooled {
-            let forgotten = D::forget_statements(session.connection()).await;
-            forgotten.map_err(Failure::of::<D>)?;
-        }
-        Ok(Some(session))
-    }
-
-    /// Like [`begin`](Self::begin), but does not wait for the server's reply. The caller passes the reply to [`begun`](Self::begun).
-    pub(crate) async fn send_begin(
+    /// Takes over a connection that has [begun](super::begin) its SQL transaction.
+    pub(super) fn new(
         mut lease: Lease<D::Connection>,
         transaction: TransactionId,
         application: String,
-        settings: SessionSettings,
-        lock: Option<u64>,
-    ) -> Result<(Self, Answer), Failure> {
-        let mut begin = "begin".to_owned();
-        if lease.is_pooled {
-            // Drivers name their prepared statements by a counter, so the names may collide with statements that the pooler's other clients
-            // have left in this session.
-            begin += &format!(
-                "; deallocate all; {}",
-                settings.to_sql(Scope::Transaction, &application)
-            );
-        } else if lease.application.is_none() {
-            // Applied before the transaction begins, because a rollback would undo the settings.
-            let set = settings.to_sql(Scope::Session, &application);
-            let set = D::run(&mut lease.connection, &set).await;
-            set.map_err(Failure::of::<D>)?;
-            lease.application = Some(application.clone());
-        }
-        let own = transaction.to_string();
-        let record_id = match lock {
-            Some(key) => {
-                let key = key.cast_signed().to_string();
-                let lock = tables::LOCK.with::<D>(&mut lease, &[&key, &own]).await;
-                lock.map_err(Failure::of::<D>)?
-            }
-            // Uses `set local`, because a `select` would take a snapshot, and the operation could then no longer choose its isolation
-            // level.
-            None => format!("set local {SETTING} = '{own}'"),
-        };
-        let answer = D::send(&mut lease.connection, &format!("{begin}; {record_id}")).await;
+        early_record: Option<EarlyRecord>,
+    ) -> Self {
         D::begun(&mut lease.connection, transaction);
-        let session = Self {
+        Self {
             lease,
             transaction,
             application,
             is_stale: false,
-        };
-        Ok((session, answer))
+            early_record,
+        }
     }
 
-    /// Handles the server's reply to the `begin`. None if another process has locked the branch.
-    pub(crate) async fn begun(self, answer: Result<(), BoxError>) -> Result<Option<Self>, Failure> {
-        match answer {
-            Ok(()) => Ok(Some(self)),
-            Err(error) if is_held::<D>(&error) => {
-                let rolled_back = self.rollback().await;
-                rolled_back.map_err(|error| Failure::Unavailable(error.into()))?;
-                Ok(None)
-            }
-            Err(error) => Err(explain_error::<D>(error)),
-        }
+    /// The position of the record that was written with the `begin`, if there is one for this request.
+    pub(crate) fn claim_early_record(&mut self, request: RequestHash) -> Option<Witness> {
+        self.early_record.take()?.claim(request)
     }
 
     /// The connection in the SQL transaction, for an operation.
@@ -153,20 +103,23 @@ impl<D: Driver> Session<D> {
     /// The SQL that resets the role and the `search_path`, because an operation may have switched them to a tenant's. The statements return
     /// no rows.
     pub(crate) fn reset(&self) -> String {
-        let role = self.lease.role.as_deref().map(identifier);
-        let role = role.as_deref().unwrap_or("default");
+        let reset_role = self.reset_role();
         match self.lease.search_path.as_deref().map(literal) {
-            None => format!("set local role to {role}; set local search_path to default"),
-            Some(path) => format!(
-                "set local role to {role}; select where set_config('search_path', {path}, true) is null"
-            ),
+            None => format!("{reset_role}; set local search_path to default"),
+            Some(path) => {
+                format!("{reset_role}; select where set_config('search_path', {path}, true) is null")
+            }
         }
     }
 
-    /// Like [`reset`](Self::reset), for use after the service's last statement. First fires deferred triggers, because they need the
-    /// service's role and `search_path`.
+    fn reset_role(&self) -> String {
+        let role = self.lease.role.as_deref().map(identifier);
+        format!("set local role to {}", role.as_deref().unwrap_or("default"))
+    }
+
+    /// Like [`reset`](Self::reset), for use after the service's last statement.
     pub(crate) fn final_reset(&self) -> String {
-        format!("set constraints all immediate; {}", self.reset())
+        format!("{FIRE_TRIGGERS}; {}", self.reset())
     }
 
     /// Writes the mark and prepares the transaction. After an error the caller has to roll back.
@@ -217,34 +170,59 @@ impl<D: Driver> Session<D> {
         let prepared = names.prepared(self.transaction, incarnation);
         // After a failed statement, and outside of a transaction, `PREPARE TRANSACTION` reports success but prepares nothing. The mark
         // detects both cases, because its insert fails.
-        let (participant, incarnation) = (names.owner(), incarnation.to_string());
-        let request = request.map_or_else(String::new, |request| hex::encode(request.as_bytes()));
-        let parameters = [participant.as_str(), &incarnation, &request];
-        // Resets the role, because only the role that prepares a transaction can commit it.
-        let reset = self.final_reset();
-        if !self.lease.is_pooled && !self.lease.statements.contains(&marks::INSERT.name) {
-            // Resets before the mark's insert is prepared in this session, because preparing it looks up the table, which the operation's
-            // role or `search_path` may hide.
-            let result = D::run(&mut self.lease.connection, &reset).await;
-            result.map_err(explain_error::<D>)?;
-        }
-        let mark = marks::INSERT.with::<D>(&mut self.lease, &parameters).await;
+        let mark = self.mark(names, incarnation, request).await;
         let mark = mark.map_err(explain_error::<D>)?;
         let probe =
             standby_barrier::probe::<D>().map_or_else(String::new, |probe| format!("; select {probe}"));
         // Sent together, because a separate reply to the mark would wake this process unnecessarily while the server waits for the disk.
-        let all = format!(
-            "{reset}; {mark}{probe}; prepare transaction {}",
-            literal(&prepared)
-        );
+        let all = format!("{mark}{probe}; prepare transaction {}", literal(&prepared));
         match D::run(&mut self.lease.connection, &all).await {
             Ok(mut reply) => {
                 standby_barrier::wait(server, reply.pop()).await?;
                 Ok(PrepareResult::Yes)
             }
             Err(error) if was_prepared_before::<D>(&error) => Ok(PrepareResult::Duplicate),
+            // A migration has moved the table out of the schema that this session's statement names.
+            Err(error) if are_marks_missing::<D>(&error) => {
+                self.is_stale = true;
+                Err(Failure::Refused(format!(
+                    "{BUSY} the table {} was moved or dropped",
+                    marks::TABLE
+                )))
+            }
             Err(error) => Err(explain_commit_error::<D>(error)),
         }
+    }
+
+    /// The SQL that inserts the mark. It also resets the role, because only the role that prepares a transaction can commit it.
+    /// `incarnation` must be the same in all calls on a connection.
+    async fn mark(
+        &mut self,
+        names: &Names,
+        incarnation: Incarnation,
+        request: Option<RequestHash>,
+    ) -> Result<String, BoxError> {
+        let request = request.map_or("null".to_owned(), |hash| literal(&hex::encode(hash.as_bytes())));
+        if self.lease.is_pooled {
+            let insert = marks::insert(marks::TABLE, names, incarnation, &request);
+            return Ok(format!("{}; {insert}", self.final_reset()));
+        }
+        if !self.lease.statements.contains(&INSERT_MARK) {
+            // The statement names the table's schema, so that later branches need not reset the `search_path`, which is slow.
+            let find = format!("{}; {}", self.final_reset(), marks::QUALIFIED_NAME);
+            let table = D::run(self.connection(), &find).await?.concat();
+            let insert = marks::insert(&table, names, incarnation, "$1");
+            D::run(
+                self.connection(),
+                &format!("prepare {INSERT_MARK} (text) as {insert}"),
+            )
+            .await?;
+            self.lease.statements.push(INSERT_MARK);
+        }
+        Ok(format!(
+            "{FIRE_TRIGGERS}; {}; execute {INSERT_MARK} ({request})",
+            self.reset_role()
+        ))
     }
 
     /// Rolls back an operation that has only read. Fails if the operation has ended its SQL transaction itself, because its changes may
@@ -307,18 +285,17 @@ impl<D: Driver> Session<D> {
     }
 }
 
-/// Whether [`tables::LOCK`] has failed because another SQL transaction holds the branch's lock.
-fn is_held<D: Driver>(error: &BoxError) -> bool {
-    let Some(Cause::Server { code, .. }) = D::cause(&**error) else {
-        return false;
-    };
-    code == SqlState::INVALID_TEXT_REPRESENTATION.code()
-}
-
 /// Whether the server refuses all statements but a rollback, because an earlier one has failed.
 fn has_failed<D: Driver>(error: &BoxError) -> bool {
     let cause = causes(&**error).find_map(D::cause);
     matches!(cause, Some(Cause::Server { code, .. }) if code == SqlState::IN_FAILED_SQL_TRANSACTION.code())
+}
+
+fn are_marks_missing<D: Driver>(error: &BoxError) -> bool {
+    let Some(Cause::Server { code, message, .. }) = D::cause(&**error) else {
+        return false;
+    };
+    code == SqlState::UNDEFINED_TABLE.code() && message.contains(marks::TABLE)
 }
 
 fn was_prepared_before<D: Driver>(error: &BoxError) -> bool {

@@ -2,8 +2,6 @@
 
 use std::borrow::Cow;
 use std::error::Error;
-use std::future::ready;
-use std::pin::Pin;
 
 use tokio_postgres::Config;
 use unanimo_participant::TransactionId;
@@ -14,17 +12,11 @@ use super::tls::TlsError;
 /// Any error.
 pub type BoxError = Box<dyn Error + Send + Sync>;
 
-/// The pending reply to statements. Completes when the server has executed them.
-pub type Answer = Pin<Box<dyn Future<Output = Result<(), BoxError>> + Send>>;
-
 /// A PostgreSQL driver. The library opens, prepares and rolls back the SQL transaction of an operation on the driver's own connection, so
 /// that a service can use the driver of its choice.
 pub trait Driver: Sized + Send + Sync + 'static {
     /// A connection, which operations receive with an open SQL transaction. Dropping it closes the connection.
     type Connection: Send + 'static;
-
-    /// Whether [`send`](Self::send) returns before the server has replied.
-    const PIPELINES: bool = false;
 
     /// Whether [`run`](Self::run) fails if the server warns that a commit's wait for the synchronous standbys was cancelled. If not, and
     /// the server has such standbys, the library confirms each commit with a second one on a connection of its own.
@@ -63,16 +55,6 @@ pub trait Driver: Sized + Send + Sync + 'static {
         connection: &mut Self::Connection,
         statements: &str,
     ) -> impl Future<Output = Result<Vec<String>, BoxError>> + Send;
-
-    /// Sends statements without parameters as one simple query. With [`PIPELINES`](Self::PIPELINES) the connection can send further
-    /// statements before the reply, and the server executes them in order. The default waits for the reply.
-    #[allow(clippy::async_yields_async)] // The answer is awaited later.
-    fn send(connection: &mut Self::Connection, statements: &str) -> impl Future<Output = Answer> + Send {
-        async move {
-            let answered = Self::run(connection, statements).await.map(drop);
-            Box::pin(ready(answered)) as Answer
-        }
-    }
 
     /// Classifies an error. None if neither the server nor the connection has caused it, or if it is not from this driver.
     fn cause<'a>(error: &'a (dyn Error + 'static)) -> Option<Cause<'a>>;

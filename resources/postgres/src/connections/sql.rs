@@ -1,11 +1,9 @@
 //! Operations through `tokio-postgres`.
 
 use std::borrow::Cow;
-use std::future::ready;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use futures::TryStreamExt as _;
 use tokio_postgres::error::{DbError, SqlState};
 use tokio_postgres::types::ToSql;
 use tokio_postgres::{Client, Config, Error, Row, SimpleQueryRow, Statement};
@@ -15,7 +13,7 @@ use unanimo_participant::TransactionId;
 
 use super::connection::{Connection, Rows, column};
 use super::connection_string::Trust;
-use super::driver::{Answer, BoxError, Cause, Driver};
+use super::driver::{BoxError, Cause, Driver};
 use super::failure::has_code;
 use super::tls::{Tls, TlsError};
 
@@ -158,7 +156,6 @@ impl TokioPostgres {
 impl Driver for TokioPostgres {
     type Connection = Sql;
 
-    const PIPELINES: bool = true;
     const DETECTS_CANCELLED_WAITS: bool = true;
 
     fn new(trust: Option<&Trust>) -> Result<Self, TlsError> {
@@ -187,14 +184,6 @@ impl Driver for TokioPostgres {
         let columns = rows.last().map_or(0, SimpleQueryRow::len);
         let text = |index| column(rows.last(), index).to_owned();
         Ok((0..columns).map(text).collect())
-    }
-
-    async fn send(sql: &mut Sql, statements: &str) -> Answer {
-        // This future completes when the query is in the connection's queue, before the reply.
-        match sql.connection.client.simple_query_raw(statements).await {
-            Ok(messages) => Box::pin(messages.map_err(BoxError::from).try_for_each(|_| ready(Ok(())))),
-            Err(error) => Box::pin(ready(Err(BoxError::from(error)))),
-        }
     }
 
     fn cause<'a>(error: &'a (dyn std::error::Error + 'static)) -> Option<Cause<'a>> {

@@ -16,6 +16,16 @@ pub(crate) struct Statement {
 }
 
 impl Statement {
+    /// Prepares the statement in the session of a direct connection, unless the session has it.
+    pub(crate) async fn prepare<D: Driver>(&self, lease: &mut Lease<D::Connection>) -> Result<(), BoxError> {
+        if !lease.statements.contains(&self.name) {
+            let prepare = format!("prepare {} ({}) as {}", self.name, self.types, *self.sql);
+            D::run(&mut lease.connection, &prepare).await?;
+            lease.statements.push(self.name);
+        }
+        Ok(())
+    }
+
     /// Prepares the statement in the session if necessary, and returns the SQL that executes it with these parameters.
     pub(crate) async fn with<D: Driver>(
         &self,
@@ -26,11 +36,7 @@ impl Statement {
             // A pooler may run the next transaction in another session, which lacks the prepared statement.
             return Ok(with_literals(&self.sql, parameters));
         }
-        if !lease.statements.contains(&self.name) {
-            let prepare = format!("prepare {} ({}) as {}", self.name, self.types, *self.sql);
-            D::run(&mut lease.connection, &prepare).await?;
-            lease.statements.push(self.name);
-        }
+        self.prepare::<D>(lease).await?;
         let parameters: Vec<String> = parameters.iter().map(|parameter| literal(parameter)).collect();
         Ok(format!("execute {} ({})", self.name, parameters.join(", ")))
     }

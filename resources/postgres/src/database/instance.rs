@@ -3,7 +3,7 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use futures::future::{BoxFuture, OptionFuture, join};
+use futures::future::BoxFuture;
 use tokio::time::{timeout, timeout_at};
 use unanimo_core::{BUSY, Vote};
 use unanimo_participant::database::{EarlierRuns, HoldExpiry, abort_interrupted, sweep};
@@ -11,7 +11,7 @@ use unanimo_participant::{Durable, LockHolder, Preparation, ResourceError, Trans
 
 use super::journal_client::JournalClient;
 use super::sessions::Sessions;
-use crate::branch::branches::{Branch, BranchSession, Branches};
+use crate::branch::branches::{Branch, Branches};
 use crate::branch::lock_holders::lock_holders;
 use crate::branch::operation::VoteResult;
 use crate::branch::refusal::{end_reading, no, refuse};
@@ -22,6 +22,7 @@ use crate::checks::sweep::PromiseSweep;
 use crate::connections::driver::Driver;
 use crate::connections::failure::Failure;
 use crate::connections::pool::Pool;
+use crate::journal::early_records::EarlyRecords;
 use crate::names::Incarnation;
 use crate::options::PostgresOptions;
 use crate::promise_kind::PromiseKind;
@@ -52,6 +53,7 @@ impl<D: Driver> Database<D> {
         let (branches, start, shares_journal) = (Arc::default(), Arc::new(start), options.shares_journal);
         let sweep = Arc::new(PromiseSweep::new(&server, &branches, &start, shares_journal));
         let failover = (!shares_journal).then(|| Arc::new(FailoverCheck::new(&server, &start, &sweep)));
+        let early_records = EarlyRecords::default();
         let database = Arc::new(Self {
             sessions: Sessions::new(
                 options,
@@ -59,9 +61,16 @@ impl<D: Driver> Database<D> {
                 &branches,
                 failover.clone(),
                 operations,
+                early_records.clone(),
                 checks_client,
             ),
-            journal: JournalClient::new(&server, &branches, &start, options.operation_timeout),
+            journal: JournalClient::new(
+                &server,
+                &branches,
+                &start,
+                early_records,
+                options.operation_timeout,
+            ),
             earlier_runs: EarlierRuns::default(),
             hold_expiry: HoldExpiry::new(
                 options.participant.clone(),
@@ -136,9 +145,6 @@ impl<D: Driver> Database<D> {
     }
 
     /// Runs an operation in the SQL transaction of the branch, which stays open after a success.
-    ///
-    /// The first operation is pipelined after the `begin`. If the `begin` fails because another process has locked the branch, the server
-    /// also refuses the operation's statements.
     pub(crate) async fn run(
         &self,
         transaction: TransactionId,
@@ -148,38 +154,17 @@ impl<D: Driver> Database<D> {
         let open = self.branches.take_open(transaction);
         let is_first = open.is_none();
         let begun = match open {
-            Some(session) => Some(BranchSession {
-                call: self.branches.call(transaction, session.application.clone()),
-                session,
-                answer: None,
-            }),
-            None => self.sessions.begin_with_operation(transaction, deadline).await?,
+            Some(session) => {
+                let call = self.branches.call(transaction, session.application.clone());
+                Some((session, call))
+            }
+            None => self.sessions.begin(transaction, deadline).await?,
         };
-        let Some(BranchSession {
-            mut session,
-            call,
-            answer,
-        }) = begun
-        else {
+        let Some((mut session, call)) = begun else {
             return Ok(no(format!("{BUSY} all database connections are in use")));
         };
-        // Polls both futures together, because the connection delivers the operation's replies only after the `begin`'s reply has been
-        // read.
-        let both = join(OptionFuture::from(answer), operation(session.connection()));
-        let (answer, voted) = timeout_at(deadline, both)
-            .await
-            .map_err(|_| self.sessions.timeout_error())?;
-        if let Some(answer) = answer {
-            let begun = timeout_at(deadline, session.begun(answer)).await;
-            session = match begun.map_err(|_| self.sessions.timeout_error())?? {
-                Some(session) => session,
-                None => {
-                    call.finish(None);
-                    return Err(ResourceError::elsewhere());
-                }
-            };
-        }
-        let refused = match voted {
+        let voted = timeout_at(deadline, operation(session.connection())).await;
+        let refused = match voted.map_err(|_| self.sessions.timeout_error())? {
             Ok(Vote::Yes) => {
                 call.finish(Some(Branch::Open(session)));
                 return Ok(Preparation::Yes {

@@ -15,7 +15,8 @@ use crate::branch::branches::Branches;
 use crate::checks::start::StartCheck;
 use crate::connections::connection::column;
 use crate::connections::driver::Driver;
-use crate::journal::{Journal, RecordResult, tables};
+use crate::journal::early_records::{Announcement, EarlyRecords};
+use crate::journal::{Journal, LINGER_MIN_SIBLINGS, RecordResult, VoteBatch, tables};
 use crate::promise_kind::PromiseKind;
 use crate::server::{BATCH, Server};
 
@@ -33,6 +34,7 @@ pub(crate) struct JournalClient<D: Driver> {
     branches: Arc<Branches<D>>,
     start: Arc<StartCheck>,
     journal: Journal,
+    early_records: EarlyRecords,
     /// The kind of promises that this process has claimed.
     claimed: OnceLock<PromiseKind>,
     /// Maximum wait for the cluster's confirmation after a restart of the server.
@@ -44,6 +46,7 @@ impl<D: Driver> JournalClient<D> {
         server: &Arc<Server>,
         branches: &Arc<Branches<D>>,
         start: &Arc<StartCheck>,
+        early_records: EarlyRecords,
         confirmation_timeout: Duration,
     ) -> Self {
         Self {
@@ -51,6 +54,7 @@ impl<D: Driver> JournalClient<D> {
             branches: Arc::clone(branches),
             start: Arc::clone(start),
             journal: Journal::default(),
+            early_records,
             claimed: OnceLock::new(),
             confirmation_timeout,
         }
@@ -66,12 +70,19 @@ impl<D: Driver> JournalClient<D> {
         self.server.rows(&confirm).await.map(drop)
     }
 
-    /// Deletes the heartbeat of this process.
+    /// Deletes the heartbeat of this process, and its unused early records.
     pub(crate) async fn leave(&self) -> Result<(), ResourceError> {
-        self.server
-            .rows(&tables::leave(&self.server.names))
-            .await
-            .map(drop)
+        self.server.rows(&tables::leave(&self.server.names)).await?;
+        self.delete_unused_records().await
+    }
+
+    async fn delete_unused_records(&self) -> Result<(), ResourceError> {
+        while let Some(record @ (transaction, witness)) = self.early_records.next_unused() {
+            let delete = tables::delete_unused(&self.server.names, transaction, witness);
+            self.server.rows(&delete).await?;
+            self.early_records.note_deleted(record);
+        }
+        Ok(())
     }
 
     /// Makes all earlier commits durable, and returns a position after them.
@@ -88,8 +99,10 @@ impl<D: Driver> JournalClient<D> {
             .map_err(|_| ResourceError::unavailable(UNREGISTERED))
     }
 
-    /// Deletes the records that crashed processes have left behind, if that is [due](Journal::is_clean_up_due).
+    /// Deletes unused early records, and the records that crashed processes have left behind if that is [due](Journal::is_clean_up_due).
     pub(crate) async fn clean_up(&self, kind: PromiseKind) -> Result<(), ResourceError> {
+        self.delete_unused_records().await?;
+        self.early_records.resume();
         if self.journal.is_clean_up_due() {
             self.server
                 .rows(&tables::delete_committed(&self.server.names, kind))
@@ -211,8 +224,33 @@ impl<D: Driver> JournalClient<D> {
         Ok(rows.iter().filter_map(read).collect())
     }
 
+    /// Lets the branch write its record with its `begin`, unless enough branches are running for a group commit.
+    pub(super) fn announce(
+        &self,
+        transaction: TransactionId,
+        request: RequestHash,
+        record: &dyn Fn() -> Bytes,
+    ) {
+        if !self.early_records.is_active() {
+            return;
+        }
+        if self.branches.count_running() >= LINGER_MIN_SIBLINGS {
+            return self.early_records.pause();
+        }
+        self.early_records.announce(Announcement {
+            transaction,
+            request,
+            generation: self.journal.generation(),
+            record: record(),
+        });
+    }
+
     /// Writes the record of a promise. After a restart of the server it waits until the cluster has confirmed the data.
-    pub(crate) async fn record(&self, transaction: TransactionId, record: Bytes) -> RecordResult {
+    pub(crate) async fn record(
+        &self,
+        transaction: TransactionId,
+        record: Bytes,
+    ) -> (RecordResult, VoteBatch) {
         let deadline = Instant::now() + self.confirmation_timeout;
         loop {
             let others = self.branches.record(transaction);
@@ -220,7 +258,7 @@ impl<D: Driver> JournalClient<D> {
                 .journal
                 .record(&self.server, transaction, record.clone(), others)
                 .await;
-            if !matches!(recorded, RecordResult::Unconfirmed) || Instant::now() > deadline {
+            if !matches!(recorded, (RecordResult::Unconfirmed, _)) || Instant::now() > deadline {
                 return recorded;
             }
             sleep(RETRY_INTERVAL).await;

@@ -14,7 +14,7 @@ use crate::branch::refusal::{refuse_promise, refuse_unrecorded};
 use crate::branch::session::PrepareResult;
 use crate::connections::driver::Driver;
 use crate::connections::failure::Failure;
-use crate::journal::RecordResult;
+use crate::journal::{RecordResult, VoteBatch};
 use crate::marks;
 use crate::names::Incarnation;
 use crate::promise_kind::PromiseKind;
@@ -40,6 +40,10 @@ impl<D: Driver> SharedJournal for PreparedJournal<D> {
 
     fn leave(&self) -> JournalFuture<'_, ()> {
         Box::pin(self.0.journal().leave())
+    }
+
+    fn announce(&self, transaction: TransactionId, request: RequestHash, record: &dyn Fn() -> Bytes) {
+        self.0.journal().announce(transaction, request, record);
     }
 
     fn promise(
@@ -116,27 +120,34 @@ impl<D: Driver> PreparedJournal<D> {
             session.end();
             return Ok(Promise::ReadOnly);
         }
-        let recorded = self.0.journal().record(transaction, record).await;
+        let (recorded, votes) = match session.claim_early_record(request) {
+            Some(witness) => {
+                // Keeps a group commit from waiting for this branch.
+                self.0.branches().record(transaction);
+                (RecordResult::At(witness), VoteBatch::new())
+            }
+            None => self.0.journal().record(transaction, record).await,
+        };
         let has_replaced = matches!(recorded, RecordResult::Replaced(_));
         let witness = match recorded.position() {
             Ok(witness) => witness,
             Err(reason) => return refuse_unrecorded(reason, session, call).await,
         };
         let preparing = session.prepare(self.0.server(), Incarnation::SHARED, Some(request));
-        let refused = match timeout(TIMEOUT, preparing).await.map_err(timeout_error)? {
+        let (refused, is_duplicate) = match timeout(TIMEOUT, preparing).await.map_err(timeout_error)? {
             Ok(PrepareResult::Yes) => {
                 call.finish(None);
                 session.end();
+                votes.linger().await;
                 return Ok(Promise::Yes(witness));
             }
-            Ok(PrepareResult::Duplicate) => {
-                refuse_promise(Failure::Refused(String::new()), session, call).await?;
-                Promise::Elsewhere
-            }
-            // If the connection is lost, the server may have prepared the transaction. In this case `refuse_promise` returns an error,
-            // and the record is kept.
-            Err(refused) => refuse_promise(refused, session, call).await?,
+            Ok(PrepareResult::Duplicate) => (Failure::Refused(String::new()), true),
+            Err(refused) => (refused, false),
         };
+        drop(votes);
+        // If the connection is lost, the server may have prepared the transaction. In this case `refuse_promise` returns an error, and the
+        // record is kept.
+        let refused = refuse_promise(refused, session, call).await?;
         // The replaced record may belong to a Yes whose prepared transaction was rolled back by hand. If the record were deleted, the
         // Commit for that Yes would be refused as a violation instead of being reported as a lost promise.
         if !has_replaced {
@@ -145,6 +156,6 @@ impl<D: Driver> PreparedJournal<D> {
                 .forget_record(transaction, witness.position)
                 .await?;
         }
-        Ok(refused)
+        Ok(if is_duplicate { Promise::Elsewhere } else { refused })
     }
 }

@@ -7,13 +7,15 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout, timeout_at};
 use unanimo_participant::{ResourceError, TransactionId};
 
-use crate::branch::branches::{BranchSession, Branches, Call};
+use crate::branch::begin::SessionStart;
+use crate::branch::branches::{Branches, Call};
 use crate::branch::session::Session;
 use crate::branch::settings::SessionSettings;
 use crate::checks::failover::FailoverCheck;
 use crate::connections::driver::Driver;
 use crate::connections::failure::Failure;
 use crate::connections::pool::{Lease, NoConnection, Pool};
+use crate::journal::early_records::EarlyRecords;
 use crate::options::PostgresOptions;
 use crate::server::{Server, TIMEOUT};
 
@@ -30,6 +32,7 @@ pub(crate) struct Sessions<D: Driver> {
     /// None with a shared journal.
     failover: Option<Arc<FailoverCheck<D>>>,
     operations: Pool<D>,
+    early_records: EarlyRecords,
     /// Connections that confirm and cancel reservations. Sharing the operations' pool could deadlock: all operations may wait for rows that
     /// only a decision releases.
     decisions: Pool<D>,
@@ -53,6 +56,7 @@ impl<D: Driver> Sessions<D> {
         branches: &Arc<Branches<D>>,
         failover: Option<Arc<FailoverCheck<D>>>,
         operations: Pool<D>,
+        early_records: EarlyRecords,
         checks_client: bool,
     ) -> Self {
         Self {
@@ -62,6 +66,7 @@ impl<D: Driver> Sessions<D> {
             decisions: operations.sibling(options.finishing_connections),
             holds: operations.sibling(options.connections),
             operations,
+            early_records,
             settings: SessionSettings {
                 lock_timeout: options.lock_timeout,
                 idle_timeout: options.idle_timeout,
@@ -89,6 +94,14 @@ impl<D: Driver> Sessions<D> {
         ))
     }
 
+    /// The error of a deadline that has passed before the service's SQL could run.
+    fn begin_timeout_error(&self) -> ResourceError {
+        ResourceError::unavailable(format!(
+            "PostgreSQL did not begin the SQL transaction within {:?}, including the wait for a connection",
+            self.operation_timeout
+        ))
+    }
+
     pub(super) fn shares_journal(&self) -> bool {
         self.failover.is_none()
     }
@@ -99,39 +112,6 @@ impl<D: Driver> Sessions<D> {
 
     pub(super) fn decision_pool(&self) -> &Pool<D> {
         &self.decisions
-    }
-
-    /// Like [`begin`](Self::begin), but returns before the server's reply if the driver supports pipelining.
-    ///
-    /// Pipelines only for a participant without a data folder, because only such a participant retries the operation if the server has
-    /// just closed the connection.
-    pub(super) async fn begin_with_operation(
-        &self,
-        transaction: TransactionId,
-        deadline: Instant,
-    ) -> Result<Option<BranchSession<'_, D>>, ResourceError> {
-        if !D::PIPELINES || !self.shares_journal() || self.operations.is_pooled() {
-            let begun = self.begin(transaction, deadline).await?;
-            return Ok(begun.map(|(session, call)| BranchSession {
-                session,
-                call,
-                answer: None,
-            }));
-        }
-        let Some(lease) = self.take_connection(deadline).await? else {
-            return Ok(None);
-        };
-        let application = self.application_of(&lease);
-        let call = self.branches.call(transaction, application.clone());
-        let lock = Some(self.server.names.lock_key(transaction));
-        let sending = Session::<D>::send_begin(lease, transaction, application, self.settings, lock);
-        let sent = timeout_at(deadline, sending).await;
-        let (session, answer) = sent.map_err(|_| self.timeout_error())??;
-        Ok(Some(BranchSession {
-            session,
-            call,
-            answer: Some(answer),
-        }))
     }
 
     /// Takes a connection for an operation. None if the pool is exhausted.
@@ -160,6 +140,7 @@ impl<D: Driver> Sessions<D> {
         transaction: TransactionId,
         deadline: Instant,
     ) -> Result<Option<(Session<D>, Call<'_, D>)>, ResourceError> {
+        let mut announcement = self.early_records.take_announcement(transaction);
         loop {
             let Some(mut lease) = self.take_connection(deadline).await? else {
                 return Ok(None);
@@ -167,23 +148,30 @@ impl<D: Driver> Sessions<D> {
             let was_idle = lease.was_idle;
             if let Some(failover) = &self.failover {
                 let checked = timeout_at(deadline, failover.check_lease(&mut lease)).await;
-                if !checked.map_err(|_| self.timeout_error())?? {
+                if !checked.map_err(|_| self.begin_timeout_error())?? {
                     continue;
                 }
             }
-            let application = self.application_of(&lease);
-            let call = self.branches.call(transaction, application.clone());
-            let begun = Session::<D>::begin(
-                lease,
-                transaction,
-                application,
-                self.settings,
-                self.shares_journal()
-                    .then(|| self.server.names.lock_key(transaction)),
-            );
-            match timeout_at(deadline, begun)
+            let start = self.start(lease, self.settings, transaction);
+            let call = self.branches.call(transaction, start.application.clone());
+            let names = &self.server.names;
+            let beginning = async {
+                match announcement.take() {
+                    Some(announcement) => {
+                        start
+                            .begin_with_record(names, &self.early_records, announcement)
+                            .await
+                    }
+                    None => {
+                        start
+                            .begin(self.shares_journal().then(|| names.lock_key(transaction)))
+                            .await
+                    }
+                }
+            };
+            match timeout_at(deadline, beginning)
                 .await
-                .map_err(|_| self.timeout_error())?
+                .map_err(|_| self.begin_timeout_error())?
             {
                 Ok(Some(session)) => return Ok(Some((session, call))),
                 Ok(None) => {
@@ -247,8 +235,7 @@ impl<D: Driver> Sessions<D> {
                     let set = D::run(&mut lease.connection, "set statement_timeout = 0").await;
                     set.map_err(Failure::of::<D>)?;
                 }
-                let application = self.application_of(&lease);
-                Session::<D>::begin(lease, transaction, application, settings, None).await
+                self.start(lease, settings, transaction).begin(None).await
             };
             match timeout(TIMEOUT, beginning)
                 .await
@@ -264,12 +251,22 @@ impl<D: Driver> Sessions<D> {
         }
     }
 
-    /// The `application_name` for a transaction on this connection. Through a pooler each transaction gets its own.
-    fn application_of(&self, lease: &Lease<D::Connection>) -> String {
+    /// Chooses the `application_name` for a transaction on this connection. Through a pooler each transaction gets its own.
+    fn start(
+        &self,
+        lease: Lease<D::Connection>,
+        settings: SessionSettings,
+        transaction: TransactionId,
+    ) -> SessionStart<D> {
         let new = || {
             let number = self.next_number.fetch_add(1, Ordering::Relaxed);
             self.server.names.session(number)
         };
-        lease.application.clone().unwrap_or_else(new)
+        SessionStart {
+            application: lease.application.clone().unwrap_or_else(new),
+            lease,
+            transaction,
+            settings,
+        }
     }
 }

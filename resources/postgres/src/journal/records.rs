@@ -14,6 +14,7 @@ use unanimo_participant::shared_journal::CLOSED;
 use unanimo_participant::{Bytes, ResourceError, TransactionId};
 
 use super::tables;
+use super::vote_batch::VoteBatch;
 use crate::connections::failure::has_code;
 use crate::server::Server;
 
@@ -29,7 +30,7 @@ const MAX_LINGER: Duration = Duration::from_millis(8);
 
 /// A record lingers only if at least this many other branches have a running call and no record (like PostgreSQL's
 /// `commit_siblings`). With fewer, the wait would cost more than the batch saves.
-const LINGER_MIN_SIBLINGS: usize = 5;
+pub(crate) const LINGER_MIN_SIBLINGS: usize = 5;
 
 #[derive(Default)]
 pub(super) struct Records {
@@ -43,7 +44,7 @@ pub(super) struct Records {
 struct QueuedRecord {
     transaction: TransactionId,
     record: Bytes,
-    written: oneshot::Sender<RecordResult>,
+    written: oneshot::Sender<(RecordResult, VoteBatch)>,
     since: Instant,
     /// The number of other branches that had no record when this one was queued.
     others: usize,
@@ -72,7 +73,7 @@ impl Records {
         transaction: TransactionId,
         record: Bytes,
         others: usize,
-    ) -> RecordResult {
+    ) -> (RecordResult, VoteBatch) {
         let (written, mut result) = oneshot::channel();
         self.push(QueuedRecord {
             transaction,
@@ -128,8 +129,9 @@ impl Records {
     }
 }
 
-fn interrupted() -> RecordResult {
-    RecordResult::Failed("group commit interrupted; the promise may not be recorded".to_owned())
+fn interrupted() -> (RecordResult, VoteBatch) {
+    let error = "group commit interrupted; the promise may not be recorded";
+    (RecordResult::Failed(error.to_owned()), VoteBatch::new())
 }
 
 /// Stores a batch. None unless the generation is current and confirmed.
@@ -164,7 +166,7 @@ async fn store(
 /// Stores a batch, and sends each call its result.
 async fn write(server: &Server, generation: Generation, batch: Vec<QueuedRecord>) {
     let recorded = store(server, generation, &batch).await;
-    let count = batch.len() as u64;
+    let (count, votes) = (batch.len() as u64, VoteBatch::new());
     for (ordinal, queued) in (1..).zip(batch) {
         let result = match &recorded {
             Err(error) => RecordResult::Failed(error.to_string()),
@@ -184,7 +186,7 @@ async fn write(server: &Server, generation: Generation, batch: Vec<QueuedRecord>
             }
         };
         // The send fails only if the caller was cancelled and needs no result.
-        let _ = queued.written.send(result);
+        let _ = queued.written.send((result, votes.clone()));
     }
 }
 

@@ -2,10 +2,11 @@
 
 use std::sync::LazyLock;
 
-use unanimo_core::table::ClusterIdentity;
+use unanimo_core::table::{ClusterIdentity, Witness};
 use unanimo_core::{Generation, Position};
 use unanimo_participant::TransactionId;
 
+use super::early_records::Announcement;
 use crate::connections::statements::Statement;
 use crate::marks::{self, FORCE_SYNCHRONOUS_COMMIT, SETTING, array};
 use crate::names::{Incarnation, Names, literal};
@@ -189,21 +190,78 @@ pub(crate) fn sync(names: &Names, generation: u64) -> String {
     )
 }
 
+/// An expression that takes the lock `$1` for the SQL transaction, or fails.
+const TAKE_LOCK: &str =
+    "replace(pg_try_advisory_xact_lock($1)::text, 'false', 'held by another process')::boolean";
+
 /// Takes the advisory lock of a branch, and sets [`SETTING`] to the transaction's id. `PREPARE TRANSACTION` keeps the lock until the
-/// decision. If another transaction has the lock, the statement fails (`22P02`), so that the server refuses the statements that are
-/// pipelined after it. Returns no row.
+/// decision. If another transaction has the lock, the statement fails (`22P02`). Returns no row.
 ///
 /// Parameters: the key of the lock and the transaction.
 pub(crate) static LOCK: Statement = Statement {
     name: "unanimo_lock",
     types: "bigint, text",
     sql: LazyLock::new(|| {
+        format!("select where set_config('{SETTING}', $2, true) is null or not {TAKE_LOCK}")
+    }),
+};
+
+/// Writes an [early record](super::early_records), and returns its position. Writes nothing if the generation is not current, the
+/// transaction is closed, or its branch is locked. Otherwise fails if the transaction has a record. The commit is asynchronous.
+///
+/// [`insert_early_record`] supplies the parameters.
+pub(crate) static INSERT_EARLY_RECORD: Statement = Statement {
+    name: "unanimo_record",
+    types: "text, bigint, boolean, uuid, bytea",
+    sql: LazyLock::new(|| {
+        let is_current = is_current("$1", "$2");
         format!(
-            "select where set_config('{SETTING}', $2, true) is null \
-             or not replace(pg_try_advisory_xact_lock($1)::text, 'false', 'held by another process')::boolean"
+            "with journal as (update unanimo_participants set position = position + 1 \
+             where $3 and {is_current} and (closed_below > $4) is not true \
+             returning position, set_config('synchronous_commit', 'off', true)) \
+             insert into unanimo_promises select $1, $4, position, $5 from journal returning position"
         )
     }),
 };
+
+/// Executes [`INSERT_EARLY_RECORD`], and takes the branch's lock for the session. The lock has to outlast the record's commit: otherwise
+/// another process could replace or delete the record before the branch begins.
+///
+/// The lock is taken in a parameter, which the server evaluates once. A condition runs again after a concurrent update of the row, and
+/// would take the lock twice.
+pub(crate) fn insert_early_record(names: &Names, announcement: &Announcement) -> String {
+    let (participant, transaction) = (literal(&names.owner()), announcement.transaction);
+    format!(
+        "execute {} ({participant}, '{}', pg_try_advisory_lock({}), '{transaction}', E'\\\\x{}')",
+        INSERT_EARLY_RECORD.name,
+        announcement.generation.0,
+        names.lock_key(transaction).cast_signed(),
+        hex::encode(&announcement.record)
+    )
+}
+
+/// Like [`LOCK`], and then releases the session's lock of [`insert_early_record`]. The `case` fixes this order.
+pub(crate) static HAND_OVER_LOCK: Statement = Statement {
+    name: "unanimo_hand_over",
+    types: "bigint, text",
+    sql: LazyLock::new(|| {
+        format!(
+            "select where set_config('{SETTING}', $2, true) is null \
+             or case when {TAKE_LOCK} then pg_advisory_unlock($1) end is null"
+        )
+    }),
+};
+
+/// Deletes an early record that no promise has claimed. Checks the generation, because positions repeat after a failover.
+pub(crate) fn delete_unused(names: &Names, transaction: TransactionId, witness: Witness) -> String {
+    let (participant, Position(position)) = (literal(&names.owner()), witness.position);
+    let is_current = is_current(&participant, &witness.generation.0.to_string());
+    format!(
+        "set local synchronous_commit = off; delete from unanimo_promises \
+         where participant = {participant} and transaction = '{transaction}' and position = {position} \
+         and exists (select from unanimo_participants where {is_current})"
+    )
+}
 
 /// Reads the state of a transaction. Looks for a prepared transaction first, so that the later queries see its effects if it has already
 /// ended.

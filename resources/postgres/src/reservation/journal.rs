@@ -104,7 +104,8 @@ impl<D: Driver> ReservationJournal<D> {
             return Ok(Promise::No { reason });
         };
         let call = database.branches().call(transaction, session.application.clone());
-        let witness = match database.journal().record(transaction, record).await.position() {
+        let (recorded, _) = database.journal().record(transaction, record).await;
+        let witness = match recorded.position() {
             Ok(witness) => witness,
             Err(reason) => return refuse_unrecorded(reason, session, call).await,
         };

@@ -6,7 +6,7 @@ use unanimo_participant::{ResourceError, ResourceManager as _};
 use unanimo_postgres::Connector;
 
 use crate::driver::Postgres;
-use crate::support::{Plan, SERVER, Script, World, take_seat, transaction, yes};
+use crate::support::{Plan, SERVER, Script, World, commit, no, take_seat, transaction, yes};
 
 #[tokio::test]
 async fn another_user_ends_a_promise_if_both_take_the_same_role() {
@@ -183,4 +183,20 @@ async fn a_replication_login_reports_the_error_of_each_host() {
     // Depending on its version, the server says "walsender" or "WAL sender".
     assert!(error.contains("sender"), "{error}");
     assert!(error.contains(&format!("port {}", down.port())), "{error}");
+}
+
+/// The library's cached statement names the table's schema.
+#[tokio::test]
+async fn a_retry_finds_marks_that_have_moved_to_another_schema() {
+    let world = World::new("moved_marks").await;
+    let mut options = world.options();
+    options.url = options.url.replace("moved_marks", "moved_marks%2Cmarks_home");
+    let postgres = world.start_with(options).await;
+    commit(&postgres, 1, yes(&postgres, 1, take_seat(1)).await).await;
+    let migration = "create schema marks_home; alter table unanimo_marks set schema marks_home";
+    world.client.batch_execute(migration).await.unwrap();
+    let reason = no(&postgres, 2, take_seat(2)).await;
+    assert!(reason.starts_with(unanimo_core::BUSY), "{reason}");
+    commit(&postgres, 3, yes(&postgres, 3, take_seat(2)).await).await;
+    assert_eq!(world.taken().await, [1, 2]);
 }

@@ -10,6 +10,7 @@
 // to sort first.
 mod all_rules;
 mod cluster;
+mod early_records;
 mod guards;
 mod holds;
 mod interactive;
@@ -21,6 +22,7 @@ mod tls;
 
 // These modules run only with `tokio-postgres`, except that `cancelled_waits` also runs with sqlx 0.9.
 mod all_rules_reserving;
+mod cancelled_begins;
 mod cancelled_waits;
 mod crashes;
 mod documented;

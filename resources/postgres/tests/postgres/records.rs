@@ -8,21 +8,15 @@ use futures::future::join_all;
 use local_processes::PostgresServer;
 use tokio::time::{Instant, sleep};
 use unanimo_core::RequestHash;
-use unanimo_participant::shared_journal::{Lookup, Promise, SharedJournal};
+use unanimo_participant::shared_journal::{Lookup, Promise};
 use unanimo_participant::{Bytes, Preparation, ResourceManager};
 use unanimo_postgres::{BoxError, Sql, Vote};
 
 use crate::absent_standby::AbsentStandby;
 use crate::driver::Postgres;
-use crate::support::{Plan, Plans, TIMEOUT, World, connect, fresh_folder, take_seat, transaction};
-
-/// The journal of a participant's only process.
-async fn journal_of(service: &impl ResourceManager) -> Arc<dyn SharedJournal> {
-    let journal = service.shared_journal().unwrap();
-    let generation = journal.heartbeat("127.0.0.1:1").await.unwrap().witness.generation;
-    journal.confirm(generation, None).await.unwrap();
-    journal
-}
+use crate::support::{
+    Plan, Plans, TIMEOUT, World, connect, fresh_folder, journal_of, take_seat, transaction,
+};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_promise_is_recorded_while_all_connections_for_commits_are_in_use() {

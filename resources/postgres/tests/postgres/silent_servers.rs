@@ -57,6 +57,22 @@ async fn dead_idle_connections_fail_no_operation() {
     assert_eq!(world.taken().await, [1, 2]);
 }
 
+#[tokio::test]
+async fn a_begin_without_a_reply_is_not_reported_as_a_slow_operation() {
+    let world = World::new("silent_begin").await;
+    let (proxy, mut options) = (SilentProxy::start(&world.url).await, world.options());
+    options.url.clone_from(&proxy.url);
+    let postgres = world.start_with(options).await;
+    // Returns a connection to the pool, so that the next operation needs neither a login nor a probe.
+    postgres.prepare(transaction(1), take_seat(1)).await.unwrap();
+    postgres.abort(transaction(1), None).await.unwrap();
+    let mut preparing = Box::pin(postgres.prepare(transaction(2), take_seat(2)));
+    assert!(preparing.as_mut().now_or_never().is_none());
+    proxy.silence_for_a_minute().await;
+    let error = preparing.await.unwrap_err().to_string();
+    assert!(error.contains("did not begin the SQL transaction"), "{error}");
+}
+
 /// The login cannot complete, because the test polls it only twice.
 #[tokio::test]
 async fn the_wait_for_a_connection_and_the_login_share_one_deadline() {

@@ -2,13 +2,14 @@
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{LazyLock, Mutex};
+use std::sync::{Arc, LazyLock, Mutex};
 use std::time::Duration;
 
 use local_processes::PostgresServer;
 use serde::{Deserialize, Serialize};
 use tokio_postgres::{Client, NoTls};
 use unanimo_core::{Timestamp, TransactionId};
+use unanimo_participant::shared_journal::SharedJournal;
 use unanimo_participant::{Bytes, ParticipantOptions, Preparation, ResourceError, ResourceManager};
 use unanimo_postgres::{BoxError, PostgresOptions, Reservation, Vote};
 
@@ -226,6 +227,14 @@ impl World {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     }
+}
+
+/// The journal of a process, with a confirmed generation.
+pub(crate) async fn journal_of(service: &impl ResourceManager) -> Arc<dyn SharedJournal> {
+    let journal = service.shared_journal().unwrap();
+    let generation = journal.heartbeat("127.0.0.1:1").await.unwrap().witness.generation;
+    journal.confirm(generation, None).await.unwrap();
+    journal
 }
 
 pub(crate) fn take_seat(seat: i32) -> Bytes {

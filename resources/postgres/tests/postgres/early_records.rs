@@ -1,0 +1,233 @@
+//! Records that one-shot branches write with their `begin`.
+
+use std::sync::{Arc, mpsc};
+use std::time::Duration;
+
+use tokio::time::{advance, pause};
+use unanimo_core::RequestHash;
+use unanimo_participant::shared_journal::{CLOSED, Lookup, Promise, SharedJournal};
+use unanimo_participant::{Bytes, Preparation, ResourceError, ResourceManager as _};
+
+use crate::driver::Postgres;
+use crate::support::{Script, TIMEOUT, World, commit, connect, journal_of, take_seat, transaction};
+
+/// A process without a data folder. Its records say when they were written: "early" or "late".
+struct Service {
+    postgres: Postgres,
+    journal: Arc<dyn SharedJournal>,
+}
+
+impl Service {
+    async fn start(world: &World) -> Self {
+        let mut options = world.options();
+        let level = "-cdefault_transaction_isolation%3Dserializable%20-c";
+        (options.url, options.shares_journal) = (options.url.replace("-c", level), true);
+        let postgres = world.start_with(options).await;
+        let journal = journal_of(&postgres).await;
+        Self { postgres, journal }
+    }
+
+    async fn run(&self, number: u64, operation: Bytes) -> Result<Preparation, ResourceError> {
+        self.journal
+            .announce(transaction(number), RequestHash::NONE, &|| "early".into());
+        self.postgres.prepare(transaction(number), operation).await
+    }
+
+    /// Promises and commits a branch, and returns the record that the promise had.
+    async fn finish(&self, number: u64, request: RequestHash) -> Bytes {
+        let promised = self
+            .journal
+            .promise(transaction(number), request, "late".into())
+            .await;
+        // The clean-up must keep the record of a promise.
+        self.journal.open_promises().await.unwrap();
+        let found = self.journal.find(transaction(number)).await;
+        let (Ok(Promise::Yes(voted)), Ok(Lookup::Promised { witness, record })) = (&promised, &found) else {
+            panic!("{promised:?}, {found:?}");
+        };
+        assert_eq!(voted, witness);
+        commit(&self.postgres, number, Bytes::new()).await;
+        record.clone()
+    }
+
+    async fn book(&self, seat: u8) -> Bytes {
+        self.run(seat.into(), take_seat(seat.into())).await.unwrap();
+        self.finish(seat.into(), RequestHash::NONE).await
+    }
+}
+
+/// Stops the clock, so that records do not age on a busy machine. A blocking task keeps tokio from advancing it, until the guard is dropped.
+fn freeze_clock() -> mpsc::Sender<()> {
+    let (guard, dropped) = mpsc::channel();
+    tokio::task::spawn_blocking(move || dropped.recv_timeout(5 * TIMEOUT));
+    pause();
+    guard
+}
+
+#[tokio::test]
+async fn a_slow_operation_records_its_promise_again() {
+    let world = World::new("early_slow").await;
+    let (service, _clock) = (Service::start(&world).await, freeze_clock());
+    service.run(1, take_seat(1)).await.unwrap();
+    advance(Duration::from_millis(11)).await;
+    assert_eq!(service.finish(1, RequestHash::NONE).await, "late");
+}
+
+#[tokio::test]
+async fn a_process_that_leaves_deletes_the_record_of_a_read_only_branch() {
+    let service = Service::start(&World::new("early_leave").await).await;
+    service.run(1, Script::new(&["select 1"]).bytes()).await.unwrap();
+    let vote = service
+        .journal
+        .promise(transaction(1), RequestHash::NONE, "late".into())
+        .await;
+    assert_eq!(vote.unwrap(), Promise::ReadOnly);
+    assert_ne!(
+        service.journal.find(transaction(1)).await.unwrap(),
+        Lookup::Nothing
+    );
+    service.journal.leave().await.unwrap();
+    assert_eq!(
+        service.journal.find(transaction(1)).await.unwrap(),
+        Lookup::Nothing
+    );
+}
+
+#[tokio::test]
+async fn a_branch_with_an_early_record_excludes_other_processes() {
+    let world = World::new("early_held").await;
+    let (one, other) = (Service::start(&world).await, Service::start(&world).await);
+    let late = Service::start(&world).await;
+    let _clock = freeze_clock();
+    one.run(1, take_seat(1)).await.unwrap();
+    one.postgres
+        .prepare(transaction(2), Script::new(&[]).bytes())
+        .await
+        .unwrap();
+    for (process, number) in [(&other, 1), (&late, 2)] {
+        process.run(number, take_seat(2)).await.unwrap_err();
+        let found = process.journal.find(transaction(number)).await.unwrap();
+        assert!(matches!(found, Lookup::Held { .. }), "{found:?}");
+    }
+    one.postgres.abort(transaction(2), None).await.unwrap();
+    assert_eq!(one.journal.find(transaction(2)).await.unwrap(), Lookup::Nothing);
+    assert_eq!(one.finish(1, RequestHash::NONE).await, "early");
+    assert_eq!(world.taken().await, [1]);
+}
+
+#[tokio::test]
+async fn an_unused_record_pauses_speculation_until_it_is_deleted() {
+    let world = World::new("early_unused").await;
+    let (service, _clock) = (Service::start(&world).await, freeze_clock());
+    let refused = service.run(1, Script::new(&["select 1 / 0"]).bytes()).await;
+    assert!(matches!(refused, Ok(Preparation::No { .. })), "{refused:?}");
+    assert_eq!(service.book(2).await, "late");
+    assert_eq!(
+        service.journal.find(transaction(1)).await.unwrap(),
+        Lookup::Nothing
+    );
+    assert_eq!(service.book(3).await, "early");
+}
+
+/// A promoted standby that lacks the record may give the same position to a retry.
+#[tokio::test]
+async fn an_unused_record_is_not_deleted_in_another_generation() {
+    let world = World::new("early_generation").await;
+    let (service, _clock) = (Service::start(&world).await, freeze_clock());
+    service.run(1, take_seat(1)).await.unwrap();
+    service.postgres.abort(transaction(1), None).await.unwrap();
+    // A new file of the table begins a generation.
+    world
+        .client
+        .batch_execute("vacuum full unanimo_participants")
+        .await
+        .unwrap();
+    journal_of(&service.postgres).await.open_promises().await.unwrap();
+    let found = service.journal.find(transaction(1)).await.unwrap();
+    assert!(matches!(found, Lookup::Unprepared { .. }), "{found:?}");
+}
+
+#[tokio::test]
+async fn the_record_of_a_crash_or_of_another_request_is_replaced() {
+    let world = World::new("early_replaced").await;
+    let (service, _clock) = (Service::start(&world).await, freeze_clock());
+    let left = format!(
+        "insert into unanimo_promises values ('test/early_replaced', '{}', 0, 'old')",
+        transaction(1)
+    );
+    world.client.batch_execute(&left).await.unwrap();
+    assert_eq!(service.book(1).await, "late");
+    service.run(2, take_seat(2)).await.unwrap();
+    assert_eq!(service.finish(2, RequestHash::from_bytes([7; 32])).await, "late");
+}
+
+#[tokio::test]
+async fn a_closed_transaction_gets_no_early_record() {
+    let world = World::new("early_closed").await;
+    let (service, _clock) = (Service::start(&world).await, freeze_clock());
+    service.journal.close_below(transaction(2)).await.unwrap();
+    service.run(1, take_seat(1)).await.unwrap();
+    let refused = service
+        .journal
+        .promise(transaction(1), RequestHash::NONE, "late".into())
+        .await;
+    assert_eq!(
+        refused.unwrap(),
+        Promise::No {
+            reason: CLOSED.to_owned()
+        }
+    );
+    assert_eq!(service.book(2).await, "early");
+}
+
+#[tokio::test]
+async fn an_unconfirmed_generation_gets_no_early_record() {
+    let world = World::new("early_unconfirmed").await;
+    let (service, _clock) = (Service::start(&world).await, freeze_clock());
+    world
+        .client
+        .batch_execute("vacuum full unanimo_participants")
+        .await
+        .unwrap();
+    service.run(1, take_seat(1)).await.unwrap();
+    journal_of(&service.postgres).await;
+    assert_eq!(service.finish(1, RequestHash::NONE).await, "late");
+}
+
+/// The server rechecks the statement's conditions after the wait. A lock that it took twice would fail `PREPARE TRANSACTION`.
+#[tokio::test]
+async fn an_early_record_waits_for_a_concurrent_journal_update() {
+    let world = World::new("early_concurrent").await;
+    let (service, _clock) = (Service::start(&world).await, freeze_clock());
+    let mut other = connect(&world.url).await;
+    let changing = other.transaction().await.unwrap();
+    let change = "update unanimo_participants set position = position + 1 where is_confirmed returning pg_backend_pid()";
+    let process: i32 = changing.query_one(change, &[]).await.unwrap().get(0);
+    let waits =
+        format!("select exists (select from pg_stat_activity where {process} = any(pg_blocking_pids(pid)))");
+    let releasing = async {
+        let begun = std::time::Instant::now();
+        while !world
+            .client
+            .query_one(&waits, &[])
+            .await
+            .unwrap()
+            .get::<_, bool>(0)
+        {
+            assert!(begun.elapsed() < TIMEOUT, "the record did not wait for the row");
+        }
+        changing.commit().await.unwrap();
+    };
+    assert_eq!(tokio::join!(service.book(1), releasing).0, "early");
+}
+
+#[tokio::test]
+async fn the_operation_keeps_its_isolation_level_and_its_synchronous_commit() {
+    let world = World::new("early_settings").await;
+    let (service, _clock) = (Service::start(&world).await, freeze_clock());
+    let insert = "insert into seats select 1 \
+                  where current_setting('transaction_isolation') = 'serializable' and current_setting('synchronous_commit') = 'on'";
+    service.run(1, Script::new(&[insert]).bytes()).await.unwrap();
+    assert_eq!(service.finish(1, RequestHash::NONE).await, "early");
+    assert_eq!(world.taken().await, [1]);
+}
