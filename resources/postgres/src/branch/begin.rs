@@ -3,6 +3,7 @@
 //! The service's SQL is never pipelined behind the `begin`. A cancel request or a statement timeout can fail the `begin` before it takes
 //! effect, and the server would then run that SQL in autocommit mode.
 
+use tokio::time::Instant;
 use tokio_postgres::error::SqlState;
 use unanimo_core::Position;
 use unanimo_participant::TransactionId;
@@ -59,10 +60,10 @@ impl<D: Driver> SessionStart<D> {
         // Behind a pooler, a failure would pass the session to another client with the lock.
         if !self.lease.is_pooled {
             self.apply_settings().await?;
-            let key = lock.cast_signed().to_string();
+            let (key, sent) = (lock.cast_signed().to_string(), Instant::now());
             let error = match self.write_record(names, &key, &announcement).await {
                 Ok(position) => {
-                    let record = position.map(|position| records.track(&announcement, position));
+                    let record = position.map(|position| records.track(&announcement, position, sent));
                     return Ok(Some(self.into_session(record)));
                 }
                 Err(error) => error,

@@ -2,7 +2,6 @@
 
 use tokio::time::timeout;
 use tokio_postgres::error::SqlState;
-use unanimo_core::table::Witness;
 use unanimo_core::{BUSY, RequestHash};
 use unanimo_participant::{ResourceError, TransactionId};
 
@@ -80,9 +79,9 @@ impl<D: Driver> Session<D> {
         }
     }
 
-    /// The position of the record that was written with the `begin`, if there is one for this request.
-    pub(crate) fn claim_early_record(&mut self, request: RequestHash) -> Option<Witness> {
-        self.early_record.take()?.claim(request)
+    /// The record that was written with the `begin`, if any.
+    pub(crate) fn take_early_record(&mut self) -> Option<EarlyRecord> {
+        self.early_record.take()
     }
 
     /// The connection in the SQL transaction, for an operation.

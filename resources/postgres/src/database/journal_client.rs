@@ -76,7 +76,7 @@ impl<D: Driver> JournalClient<D> {
         self.delete_unused_records().await
     }
 
-    async fn delete_unused_records(&self) -> Result<(), ResourceError> {
+    pub(super) async fn delete_unused_records(&self) -> Result<(), ResourceError> {
         while let Some(record @ (transaction, witness)) = self.early_records.next_unused() {
             let delete = tables::delete_unused(&self.server.names, transaction, witness);
             self.server.rows(&delete).await?;

@@ -14,6 +14,7 @@ use crate::branch::refusal::{refuse_promise, refuse_unrecorded};
 use crate::branch::session::PrepareResult;
 use crate::connections::driver::Driver;
 use crate::connections::failure::Failure;
+use crate::journal::early_records::EarlyRecord;
 use crate::journal::{RecordResult, VoteBatch};
 use crate::marks;
 use crate::names::Incarnation;
@@ -96,6 +97,26 @@ impl<D: Driver> SharedJournal for PreparedJournal<D> {
 }
 
 impl<D: Driver> PreparedJournal<D> {
+    /// Claims the branch's early record, or else writes `record` in a group commit.
+    async fn record(
+        &self,
+        transaction: TransactionId,
+        request: RequestHash,
+        record: Bytes,
+        early: Option<EarlyRecord>,
+    ) -> Result<(RecordResult, VoteBatch), ResourceError> {
+        if let Some(early) = early {
+            if let Some(witness) = early.claim(request) {
+                // Keeps a group commit from waiting for this branch.
+                self.0.branches().record(transaction);
+                return Ok((RecordResult::At(witness), VoteBatch::new()));
+            }
+            // Otherwise the group commit would find a duplicate, which a refusal would keep as the record of an earlier Yes.
+            self.0.journal().delete_unused_records().await?;
+        }
+        Ok(self.0.journal().record(transaction, record).await)
+    }
+
     async fn prepare(
         &self,
         transaction: TransactionId,
@@ -120,14 +141,8 @@ impl<D: Driver> PreparedJournal<D> {
             session.end();
             return Ok(Promise::ReadOnly);
         }
-        let (recorded, votes) = match session.claim_early_record(request) {
-            Some(witness) => {
-                // Keeps a group commit from waiting for this branch.
-                self.0.branches().record(transaction);
-                (RecordResult::At(witness), VoteBatch::new())
-            }
-            None => self.0.journal().record(transaction, record).await,
-        };
+        let early = session.take_early_record();
+        let (recorded, votes) = self.record(transaction, request, record, early).await?;
         let has_replaced = matches!(recorded, RecordResult::Replaced(_));
         let witness = match recorded.position() {
             Ok(witness) => witness,

@@ -13,7 +13,7 @@ use unanimo_core::{Generation, Position, RequestHash};
 use unanimo_participant::{Bytes, TransactionId};
 
 /// A promise does not use an older record. A copy of the data that ends between a record and its `PREPARE TRANSACTION` has the promise's
-/// position, so the cluster accepts it (R11), and only the Commit reports the lost promise. This limit keeps that window short.
+/// position, so the cluster accepts it (R11), and only the Commit reports the lost promise. This limits the operation's share of that window.
 const MAX_AGE: Duration = Duration::from_millis(10);
 
 /// The state of speculation in this process. Clones share it.
@@ -62,14 +62,19 @@ impl EarlyRecords {
             .take_if(|one| one.transaction == transaction)
     }
 
-    /// Tracks a record that the server has written at this position.
-    pub(crate) fn track(&self, announcement: &Announcement, position: Position) -> EarlyRecord {
+    /// Tracks a record that the server has written at this position, no earlier than `written`.
+    pub(crate) fn track(
+        &self,
+        announcement: &Announcement,
+        position: Position,
+        written: Instant,
+    ) -> EarlyRecord {
         let generation = announcement.generation;
         EarlyRecord {
             records: self.clone(),
             transaction: announcement.transaction,
             request: announcement.request,
-            written: Instant::now(),
+            written,
             witness: Some(Witness { generation, position }),
         }
     }

@@ -74,6 +74,24 @@ async fn a_slow_operation_records_its_promise_again() {
 }
 
 #[tokio::test]
+async fn a_slow_operation_whose_promise_is_refused_leaves_no_record() {
+    let world = World::new("early_refused").await;
+    let (service, _clock) = (Service::start(&world).await, freeze_clock());
+    let unpreparable = Script::new(&["insert into seats values (1)", "notify seats"]);
+    service.run(1, unpreparable.bytes()).await.unwrap();
+    advance(Duration::from_millis(11)).await;
+    let refused = service
+        .journal
+        .promise(transaction(1), RequestHash::NONE, "late".into())
+        .await;
+    assert!(matches!(refused, Ok(Promise::No { .. })), "{refused:?}");
+    assert_eq!(
+        service.journal.find(transaction(1)).await.unwrap(),
+        Lookup::Nothing
+    );
+}
+
+#[tokio::test]
 async fn a_process_that_leaves_deletes_the_record_of_a_read_only_branch() {
     let service = Service::start(&World::new("early_leave").await).await;
     service.run(1, Script::new(&["select 1"]).bytes()).await.unwrap();
@@ -98,6 +116,9 @@ async fn a_branch_with_an_early_record_excludes_other_processes() {
     let world = World::new("early_held").await;
     let (one, other) = (Service::start(&world).await, Service::start(&world).await);
     let late = Service::start(&world).await;
+    // These processes send no heartbeats, and must not count as dead after a stall.
+    let alive = "update unanimo_processes set seen = now() + interval '1 hour'";
+    world.client.batch_execute(alive).await.unwrap();
     let _clock = freeze_clock();
     one.run(1, take_seat(1)).await.unwrap();
     one.postgres
@@ -181,8 +202,8 @@ async fn a_closed_transaction_gets_no_early_record() {
 }
 
 #[tokio::test]
-async fn an_unconfirmed_generation_gets_no_early_record() {
-    let world = World::new("early_unconfirmed").await;
+async fn an_outdated_generation_gets_no_early_record() {
+    let world = World::new("early_outdated").await;
     let (service, _clock) = (Service::start(&world).await, freeze_clock());
     world
         .client
