@@ -1,6 +1,7 @@
 //! Reservations: a promise is an ordinary commit, whose effect the service confirms or cancels after the decision.
 
 mod cancelled_call;
+mod confirm_priority;
 mod hold_table;
 mod holds;
 mod journal;
@@ -12,7 +13,7 @@ use mysql_async::Params;
 use serde::de::DeserializeOwned;
 use tokio::time::timeout_at;
 use unanimo_core::participant::must_apply;
-use unanimo_core::{HoldId, Vote, holds_of};
+use unanimo_core::{BUSY, HoldId, Vote, holds_of};
 use unanimo_participant::shared_journal::SharedJournal;
 use unanimo_participant::{
     Bytes, Durable, Preparation, ResourceError, ResourceManager, Settlement, TransactionId,
@@ -27,6 +28,7 @@ use crate::connections::sql::Sql;
 use crate::journal::tables;
 use crate::names::Redo;
 use crate::table;
+use confirm_priority::ConfirmPriority;
 pub use holds::Holds;
 use journal::ReservationJournal;
 
@@ -53,6 +55,7 @@ pub trait Reservation: Send + Sync + 'static {
     }
 
     /// Checks the operation, and reserves its resources, so that no other transaction can use them. All steps that can fail belong here.
+    /// It may run before the `confirm` of a transaction that has already committed, and may be retried after a No.
     ///
     /// # Errors
     ///
@@ -92,6 +95,7 @@ pub trait Reservation: Send + Sync + 'static {
 pub struct Reservations<R> {
     database: Arc<Database>,
     service: Arc<R>,
+    priority: Arc<ConfirmPriority>,
 }
 
 impl<R> Clone for Reservations<R> {
@@ -99,6 +103,7 @@ impl<R> Clone for Reservations<R> {
         Self {
             database: Arc::clone(&self.database),
             service: Arc::clone(&self.service),
+            priority: Arc::clone(&self.priority),
         }
     }
 }
@@ -126,11 +131,27 @@ impl<R: Reservation> Reservations<R> {
         Self {
             database,
             service: Arc::new(service),
+            priority: Arc::default(),
         }
     }
 
     fn journal(&self) -> ReservationJournal {
         ReservationJournal::new(&self.database)
+    }
+
+    /// Reserves ahead of a concurrent confirm, and again after that confirm if the first vote is a final No.
+    async fn reserve_with_priority(
+        &self,
+        transaction: TransactionId,
+        bytes: &Bytes,
+    ) -> Result<Preparation, ResourceError> {
+        let running = self.priority.begin_reserve();
+        let vote = self.reserve(transaction, bytes.clone()).await?;
+        let is_final_no = matches!(&vote, Preparation::No { reason } if !reason.starts_with(BUSY));
+        if is_final_no && self.priority.wait_for_overtaken(running).await {
+            return self.reserve(transaction, bytes.clone()).await;
+        }
+        Ok(vote)
     }
 
     async fn reserve(&self, transaction: TransactionId, bytes: Bytes) -> Result<Preparation, ResourceError> {
@@ -336,7 +357,7 @@ impl<R: Reservation> ResourceManager for Reservations<R> {
         transaction: TransactionId,
         operation: Bytes,
     ) -> Result<Preparation, ResourceError> {
-        let vote = self.reserve(transaction, operation.clone()).await?;
+        let vote = self.reserve_with_priority(transaction, &operation).await?;
         if let Preparation::No { reason } = &vote
             // Expired holds cannot be the reason for this No if the operation only takes over holds.
             && matches!(Self::read(&operation), Ok(Request::Operation(_)))
@@ -367,6 +388,7 @@ impl<R: Reservation> ResourceManager for Reservations<R> {
             let error = "unknown redo format: written by another resource manager or a later version";
             return Err(ResourceError::promise_lost(error));
         }
+        let _confirming = self.priority.begin_confirm().await;
         let branches = self.database.branches();
         let is_confirmed = match branches.take_reserved(transaction) {
             Some(operation) => self.confirm(transaction, &operation).await?,

@@ -51,6 +51,32 @@ async fn reservations_hold_no_row_locks_in_doubt() {
 }
 
 #[tokio::test]
+async fn a_reserve_overtakes_a_confirm_and_is_retried_if_it_depends_on_it() {
+    let world = World::new("overtaking").await;
+    let manager = world.reserving().await;
+    let mut delivery = Script::new(&[]);
+    delivery.confirm = vec!["update stock set free = free + 5 where item = 'lamp'".to_owned()];
+    // Freezes the clock, so that no wait times out on a busy machine: tokio does not advance it while a blocking task runs.
+    let (_frozen, thawed) = std::sync::mpsc::channel::<()>();
+    tokio::task::spawn_blocking(move || thawed.recv_timeout(5 * TIMEOUT));
+    tokio::time::pause();
+    for (number, change, left) in [(1, "0", 5), (3, "free - 9", 1)] {
+        let redo = yes(&manager, number, delivery.bytes()).await;
+        // A slow reserve, which would lose a race with the confirm.
+        let take = Script::new(&[
+            "do sleep(0.1)",
+            &format!("update stock set free = {change} where item = 'lamp'"),
+        ]);
+        join(
+            commit(&manager, number, redo),
+            yes(&manager, number + 1, take.bytes()),
+        )
+        .await;
+        assert_eq!(world.lamps().await, (left, 0), "{change}");
+    }
+}
+
+#[tokio::test]
 async fn a_refusal_rolls_back_and_reports_whether_it_is_retryable() {
     let world = World::new("refusals").await;
     let mut options = world.options();
