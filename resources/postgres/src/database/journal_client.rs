@@ -78,8 +78,7 @@ impl<D: Driver> JournalClient<D> {
 
     pub(super) async fn delete_unused_records(&self) -> Result<(), ResourceError> {
         while let Some(record @ (transaction, witness)) = self.early_records.next_unused() {
-            let delete = tables::delete_unused(&self.server.names, transaction, witness);
-            self.server.rows(&delete).await?;
+            self.forget_record(transaction, witness).await?;
             self.early_records.note_deleted(record);
         }
         Ok(())
@@ -102,7 +101,7 @@ impl<D: Driver> JournalClient<D> {
     /// Deletes unused early records, and the records that crashed processes have left behind if that is [due](Journal::is_clean_up_due).
     pub(crate) async fn clean_up(&self, kind: PromiseKind) -> Result<(), ResourceError> {
         self.delete_unused_records().await?;
-        self.early_records.resume();
+        self.early_records.note_clean_up();
         if self.journal.is_clean_up_due() {
             self.server
                 .rows(&tables::delete_committed(&self.server.names, kind))
@@ -235,7 +234,7 @@ impl<D: Driver> JournalClient<D> {
             return;
         }
         if self.branches.count_running() >= LINGER_MIN_SIBLINGS {
-            return self.early_records.pause();
+            return self.early_records.note_load();
         }
         self.early_records.announce(Announcement {
             transaction,
@@ -254,6 +253,9 @@ impl<D: Driver> JournalClient<D> {
         let deadline = Instant::now() + self.confirmation_timeout;
         loop {
             let others = self.branches.record(transaction);
+            if others >= LINGER_MIN_SIBLINGS {
+                self.early_records.note_load();
+            }
             let recorded = self
                 .journal
                 .record(&self.server, transaction, record.clone(), others)
@@ -360,12 +362,14 @@ impl<D: Driver> JournalClient<D> {
     pub(crate) async fn roll_back_promise(&self, transaction: TransactionId) -> Result<(), ResourceError> {
         // Read before the rollback, because the prepared transaction locks the branch until then. Afterwards another process may write a
         // record for a late Prepare.
-        let position = tables::position_of(&self.server.names, transaction);
-        let position = self.server.rows(&position).await?;
+        let witness = tables::witness_of(&self.server.names, transaction);
+        let rows = self.server.rows(&witness).await?;
         if self.server.roll_back(transaction).await?
-            && let Ok(position) = column(position.first(), 0).parse()
+            && let Ok(generation) = column(rows.first(), 0).parse().map(Generation)
+            && let Ok(position) = column(rows.first(), 1).parse().map(Position)
         {
-            self.forget_record(transaction, Position(position)).await?;
+            self.forget_record(transaction, Witness { generation, position })
+                .await?;
         }
         Ok(())
     }
@@ -375,9 +379,9 @@ impl<D: Driver> JournalClient<D> {
     pub(super) async fn forget_record(
         &self,
         transaction: TransactionId,
-        position: Position,
+        witness: Witness,
     ) -> Result<(), ResourceError> {
-        let delete = tables::delete_record(&self.server.names, transaction, position);
+        let delete = tables::delete_record(&self.server.names, transaction, witness);
         self.server.rows(&delete).await.map(drop)
     }
 }

@@ -146,14 +146,18 @@ impl<D: Driver> PreparedJournal<D> {
         let has_replaced = matches!(recorded, RecordResult::Replaced(_));
         let witness = match recorded.position() {
             Ok(witness) => witness,
-            Err(reason) => return refuse_unrecorded(reason, session, call).await,
+            Err(reason) => {
+                drop(votes);
+                return refuse_unrecorded(reason, session, call).await;
+            }
         };
         let preparing = session.prepare(self.0.server(), Incarnation::SHARED, Some(request));
         let (refused, is_duplicate) = match timeout(TIMEOUT, preparing).await.map_err(timeout_error)? {
             Ok(PrepareResult::Yes) => {
                 call.finish(None);
-                session.end();
+                // The batch frees its connections together, so that the queued branches also begin together, and share a group commit.
                 votes.linger().await;
+                session.end();
                 return Ok(Promise::Yes(witness));
             }
             Ok(PrepareResult::Duplicate) => (Failure::Refused(String::new()), true),
@@ -166,10 +170,7 @@ impl<D: Driver> PreparedJournal<D> {
         // The replaced record may belong to a Yes whose prepared transaction was rolled back by hand. If the record were deleted, the
         // Commit for that Yes would be refused as a violation instead of being reported as a lost promise.
         if !has_replaced {
-            self.0
-                .journal()
-                .forget_record(transaction, witness.position)
-                .await?;
+            self.0.journal().forget_record(transaction, witness).await?;
         }
         Ok(if is_duplicate { Promise::Elsewhere } else { refused })
     }

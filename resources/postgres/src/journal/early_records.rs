@@ -1,8 +1,8 @@
 //! Speculative records: a one-shot branch writes the record of its promise in the round trip of its `begin`, before its operation runs.
 //!
 //! This saves the round trip between the operation and `PREPARE TRANSACTION`, during which the branch holds row locks. A record alone
-//! promises nothing, and the next clean-up deletes an unused one. Speculation pauses until that clean-up if
-//! a record was not used, or if [group commit](super::records) is cheaper.
+//! promises nothing, and the next clean-up deletes an unused one. Speculation pauses until that clean-up if a record was not used. Under
+//! load, where [group commit](super::records) is cheaper, it pauses until a whole interval between two clean-ups has been quiet.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -13,7 +13,8 @@ use unanimo_core::{Generation, Position, RequestHash};
 use unanimo_participant::{Bytes, TransactionId};
 
 /// A promise does not use an older record. A copy of the data that ends between a record and its `PREPARE TRANSACTION` has the promise's
-/// position, so the cluster accepts it (R11), and only the Commit reports the lost promise. This limits the operation's share of that window.
+/// position, so the cluster accepts it (R11), and only the Commit reports the lost promise. This limits the operation's share of that
+/// window.
 const MAX_AGE: Duration = Duration::from_millis(10);
 
 /// The state of speculation in this process. Clones share it.
@@ -22,9 +23,11 @@ pub(crate) struct EarlyRecords(Arc<Mutex<State>>);
 
 #[derive(Default)]
 struct State {
-    /// One slot suffices: the operation follows its announcement directly, and a branch whose announcement is overwritten uses group commit.
+    /// One slot suffices: the operation follows its announcement directly, and a branch whose announcement is overwritten uses group
+    /// commit.
     announced: Option<Announcement>,
-    is_paused: bool,
+    /// The number of clean-ups until speculation resumes.
+    paused_for: u8,
     /// Records to delete. Bounded, because each pauses speculation.
     unused: Vec<(TransactionId, Witness)>,
 }
@@ -49,7 +52,7 @@ pub(crate) struct EarlyRecord {
 
 impl EarlyRecords {
     pub(crate) fn is_active(&self) -> bool {
-        !self.state().is_paused
+        self.state().paused_for == 0
     }
 
     pub(crate) fn announce(&self, announcement: Announcement) {
@@ -79,12 +82,20 @@ impl EarlyRecords {
         }
     }
 
+    /// Pauses until the next clean-up.
     pub(crate) fn pause(&self) {
-        self.state().is_paused = true;
+        let mut state = self.state();
+        state.paused_for = state.paused_for.max(1);
     }
 
-    pub(crate) fn resume(&self) {
-        self.state().is_paused = false;
+    /// Pauses beyond the next clean-up, because the first branches of the next burst would speculate again, and miss its group commit.
+    pub(crate) fn note_load(&self) {
+        self.state().paused_for = 2;
+    }
+
+    pub(crate) fn note_clean_up(&self) {
+        let mut state = self.state();
+        state.paused_for = state.paused_for.saturating_sub(1);
     }
 
     /// The next record to delete.
@@ -102,7 +113,8 @@ impl EarlyRecords {
 }
 
 impl EarlyRecord {
-    /// Keeps the record for a promise, and returns its position. None if it is too old, or describes another request with the same id (R12).
+    /// Keeps the record for a promise, and returns its position. None if it is too old, or describes another request with the same id
+    /// (R12).
     pub(crate) fn claim(mut self, request: RequestHash) -> Option<Witness> {
         self.witness
             .take_if(|_| self.request == request && self.written.elapsed() <= MAX_AGE)

@@ -252,17 +252,6 @@ pub(crate) static HAND_OVER_LOCK: Statement = Statement {
     }),
 };
 
-/// Deletes an early record that no promise has claimed. Checks the generation, because positions repeat after a failover.
-pub(crate) fn delete_unused(names: &Names, transaction: TransactionId, witness: Witness) -> String {
-    let (participant, Position(position)) = (literal(&names.owner()), witness.position);
-    let is_current = is_current(&participant, &witness.generation.0.to_string());
-    format!(
-        "set local synchronous_commit = off; delete from unanimo_promises \
-         where participant = {participant} and transaction = '{transaction}' and position = {position} \
-         and exists (select from unanimo_participants where {is_current})"
-    )
-}
-
 /// Reads the state of a transaction. Looks for a prepared transaction first, so that the later queries see its effects if it has already
 /// ended.
 pub(crate) fn find(names: &Names, transaction: TransactionId) -> String {
@@ -370,26 +359,25 @@ pub(crate) fn forget_committed(names: &Names, kind: PromiseKind, transactions: &
     kind.reading(format!("{delete} and exists ({mark})"))
 }
 
-/// Reads the position of the record of a promise.
-pub(crate) fn position_of(names: &Names, transaction: TransactionId) -> String {
+/// Reads the journal's generation, and the position of the record of a promise.
+pub(crate) fn witness_of(names: &Names, transaction: TransactionId) -> String {
     let participant = literal(&names.owner());
     format!(
-        "select position from unanimo_promises where participant = {participant} and transaction = '{transaction}'"
+        "select generation, promise.position from unanimo_promises promise join unanimo_participants using (participant) \
+         where participant = {participant} and transaction = '{transaction}'"
     )
 }
 
-/// Deletes the record at this position, if no other process has recorded the transaction since. Keeps the record of a prepared
-/// transaction, because the statement may reach a promoted standby that lacks the rollback.
-pub(crate) fn delete_record(names: &Names, transaction: TransactionId, position: Position) -> String {
-    let (participant, prepared) = (
-        literal(&names.owner()),
-        literal(&names.prepared(transaction, Incarnation::SHARED)),
-    );
+/// Deletes the record at this position, unless its transaction is prepared. Deletes nothing in another generation: a promoted standby may
+/// lack the rollback, or may have given the same position to a retry.
+pub(crate) fn delete_record(names: &Names, transaction: TransactionId, witness: Witness) -> String {
+    let (participant, Position(position)) = (literal(&names.owner()), witness.position);
+    let is_current = is_current(&participant, &witness.generation.0.to_string());
     format!(
-        "begin; set local synchronous_commit = off; delete from unanimo_promises \
-         where participant = {participant} and transaction = '{transaction}' and position = {} \
-         and not exists (select from pg_prepared_xacts where gid = {prepared}); commit",
-        position.0
+        "set local synchronous_commit = off; delete from unanimo_promises \
+         where participant = {participant} and transaction = '{transaction}' and position = {position} \
+         and exists (select from unanimo_participants where {is_current}) and not exists ({})",
+        select_prepared(names, transaction)
     )
 }
 
@@ -534,24 +522,36 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_record_of_a_prepared_transaction_is_not_deleted() {
+    async fn the_record_of_a_prepared_transaction_or_of_another_generation_is_not_deleted() {
         let folder = tempfile::tempdir().unwrap();
         let (_server, client) = start(&folder).await;
         let names = names();
-        let [prepared, aborted] = [1, 2].map(transaction);
+        let [prepared, retried, aborted] = [1, 2, 3].map(transaction);
         prepare(&client, &names.prepared(prepared, Incarnation::SHARED)).await;
-        client.batch_execute(PROMISES).await.unwrap();
-        for transaction in [prepared, aborted] {
+        let begin = format!(
+            "{PROMISES}; {PARTICIPANTS}; {} returning generation",
+            begin_generation(&names, None)
+        );
+        let current: u64 = first_column(&client, &begin).await[0].parse().unwrap();
+        client
+            .batch_execute(&confirm(&names, current, None))
+            .await
+            .unwrap();
+        for (transaction, generation) in [(prepared, current), (retried, current - 1), (aborted, current)] {
             let insert = format!(
                 "insert into unanimo_promises values ({}, '{transaction}', 7, '')",
                 literal(&names.owner())
             );
-            for statements in [insert, delete_record(&names, transaction, Position(7))] {
+            let witness = Witness {
+                generation: Generation(generation),
+                position: Position(7),
+            };
+            for statements in [insert, delete_record(&names, transaction, witness)] {
                 client.batch_execute(&statements).await.unwrap();
             }
         }
-        let left = first_column(&client, "select transaction from unanimo_promises").await;
-        assert_eq!(left, [prepared.to_string()]);
+        let left = first_column(&client, "select transaction from unanimo_promises order by 1").await;
+        assert_eq!(left, [prepared.to_string(), retried.to_string()]);
     }
 
     #[tokio::test]

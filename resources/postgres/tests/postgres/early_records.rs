@@ -3,6 +3,7 @@
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
+use futures::future::join_all;
 use tokio::time::{advance, pause};
 use unanimo_core::RequestHash;
 use unanimo_participant::shared_journal::{CLOSED, Lookup, Promise, SharedJournal};
@@ -62,6 +63,20 @@ fn freeze_clock() -> mpsc::Sender<()> {
     tokio::task::spawn_blocking(move || dropped.recv_timeout(5 * TIMEOUT));
     pause();
     guard
+}
+
+/// Polls a condition without a timer, because the clock is frozen.
+async fn wait_until(world: &World, condition: &str) {
+    let begun = std::time::Instant::now();
+    while !world
+        .client
+        .query_one(condition, &[])
+        .await
+        .unwrap()
+        .get::<_, bool>(0)
+    {
+        assert!(begun.elapsed() < TIMEOUT, "{condition}");
+    }
 }
 
 #[tokio::test]
@@ -150,6 +165,36 @@ async fn an_unused_record_pauses_speculation_until_it_is_deleted() {
     assert_eq!(service.book(3).await, "early");
 }
 
+#[tokio::test]
+async fn load_pauses_speculation_until_a_whole_interval_is_quiet() {
+    let world = World::new("early_load").await;
+    let (service, _clock) = (Service::start(&world).await, freeze_clock());
+    let mut other = connect(&world.url).await;
+    let blocking = other.transaction().await.unwrap();
+    blocking.batch_execute("lock table seats").await.unwrap();
+    let load = (11..=15).map(|number| {
+        service
+            .postgres
+            .prepare(transaction(number), Script::new(&["table seats"]).bytes())
+    });
+    let announcing = async {
+        wait_until(
+            &world,
+            "select count(*) = 5 from pg_locks where relation = 'seats'::regclass and not granted",
+        )
+        .await;
+        service
+            .journal
+            .announce(transaction(16), RequestHash::NONE, &|| "early".into());
+        blocking.commit().await.unwrap();
+    };
+    tokio::join!(join_all(load), announcing);
+    // Each booking ends with a clean-up.
+    for (seat, record) in [(1, "late"), (2, "late"), (3, "early")] {
+        assert_eq!(service.book(seat).await, record, "{seat}");
+    }
+}
+
 /// A promoted standby that lacks the record may give the same position to a retry.
 #[tokio::test]
 async fn an_unused_record_is_not_deleted_in_another_generation() {
@@ -227,16 +272,7 @@ async fn an_early_record_waits_for_a_concurrent_journal_update() {
     let waits =
         format!("select exists (select from pg_stat_activity where {process} = any(pg_blocking_pids(pid)))");
     let releasing = async {
-        let begun = std::time::Instant::now();
-        while !world
-            .client
-            .query_one(&waits, &[])
-            .await
-            .unwrap()
-            .get::<_, bool>(0)
-        {
-            assert!(begun.elapsed() < TIMEOUT, "the record did not wait for the row");
-        }
+        wait_until(&world, &waits).await;
         changing.commit().await.unwrap();
     };
     assert_eq!(tokio::join!(service.book(1), releasing).0, "early");
