@@ -86,7 +86,7 @@ impl Driver {
         let leading = shared.tasks.until_cancelled(leading);
         shared
             .tasks
-            .spawn(shared.replica.watched("the leader task", leading));
+            .spawn(shared.replica.supervise("the leader task", leading));
         let requests = Arc::new(RequestState {
             pending_registrations: PendingRegistrations::default(),
             in_doubt: InDoubtTransactions::default(),

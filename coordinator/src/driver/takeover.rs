@@ -96,7 +96,7 @@ async fn lead(
     }
 }
 
-/// Whether a majority has confirmed this leader within the timeout.
+/// Whether a majority has confirmed this leader within the timeout. Also true if the time of the last confirmation is unknown.
 fn has_quorum(replica: &Replica, timeout: Duration) -> bool {
     let since_quorum = replica.status().since_quorum_ms;
     since_quorum.is_none_or(|since| u128::from(since) < timeout.as_millis())

@@ -142,7 +142,7 @@ async fn run_node(
     }
     let disk = DiskSpaceReader::of(config.data.clone(), parts.background);
     let observer = observe(replica.clone(), driver.clone(), clock, credentials, disk.clone());
-    let observer = tokio::spawn(replica.watched("the metrics observer", observer));
+    let observer = tokio::spawn(replica.supervise("the metrics observer", observer));
     let observer = AbortOnDropHandle::new(observer);
 
     let local = LocalNode::new(&config, parts.ids.random() as u64);
@@ -165,10 +165,10 @@ async fn run_node(
         stopping: stopping.clone(),
     };
     let server = incoming.serve(services.routes(raft)?, stopping.clone());
-    let server = tokio::spawn(replica.watched("the server", server));
+    let server = tokio::spawn(replica.supervise("the server", server));
     tracing::info!(cluster = %config.cluster, node = %config.node, listen = config.listen, "serving");
     let own_address = OwnAddress::new(nodes).reconcile();
-    let own_address = replica.watched("the address update task", own_address);
+    let own_address = replica.supervise("the address update task", own_address);
     let own_address = AbortOnDropHandle::new(tokio::spawn(own_address));
     let node = Node {
         replica: replica.clone(),
@@ -261,7 +261,7 @@ async fn until_stopped(
     bootstrap: Bootstrap,
     shutdown: impl Future<Output = ()>,
 ) -> Result<(), RunError> {
-    let mut failed = replica.failed();
+    let mut failed = replica.watch_failure();
     let failed = async {
         match failed.wait_for(Option::is_some).await {
             Ok(cause) => cause.clone(),

@@ -52,7 +52,7 @@ impl NodeFailure {
     }
 
     /// Runs a task that the node needs. A panic in it fails the replica.
-    pub(super) fn watched<F: Future>(
+    pub(super) fn supervise<F: Future>(
         &self,
         task: &'static str,
         future: F,

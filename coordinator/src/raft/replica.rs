@@ -124,7 +124,7 @@ impl Replica {
             Arc::clone(&leader_contact),
         );
         let watching = watch.run(stopping.clone());
-        tokio::spawn(failure.watched("the leader's failure detector", watching));
+        tokio::spawn(failure.supervise("the leader's failure detector", watching));
         let leadership = watch::Sender::new(Leadership::default());
         let publishing = publish_leadership(
             raft.metrics(),
@@ -132,7 +132,7 @@ impl Replica {
             failure.clone(),
             stopping.clone().drop_guard(),
         );
-        tokio::spawn(failure.watched("the publisher of leadership changes", publishing));
+        tokio::spawn(failure.supervise("the publisher of leadership changes", publishing));
         let shared = ReplicaState {
             options,
             raft,
@@ -303,17 +303,17 @@ impl Replica {
     }
 
     /// Yields the cause once the replica has failed. The process must then exit (R10).
-    pub(crate) fn failed(&self) -> watch::Receiver<Option<Cause>> {
+    pub(crate) fn watch_failure(&self) -> watch::Receiver<Option<Cause>> {
         self.shared.storage.failure().watch()
     }
 
     /// Runs a task that the node needs. A panic in it fails the replica.
-    pub(crate) fn watched<F: Future>(
+    pub(crate) fn supervise<F: Future>(
         &self,
         task: &'static str,
         future: F,
     ) -> impl Future<Output = F::Output> + use<F> {
-        self.shared.storage.failure().watched(task, future)
+        self.shared.storage.failure().supervise(task, future)
     }
 
     /// Stops the replica. The outcome of pending proposals is unknown.

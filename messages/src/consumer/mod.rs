@@ -87,8 +87,8 @@ impl<S: Subscriber, D: Database> Consumer<S, D> {
         Self { options, ..self }
     }
 
-    /// Handles messages until `stop` completes. Then the consumer waits for the running handlers, starts no others, and closes the
-    /// subscriber.
+    /// Handles messages until `stop` completes. Then the consumer starts no more handlers, waits up to `stop_timeout` for the running ones,
+    /// cancels the rest, and closes the subscriber.
     ///
     /// Each message gets a clone of the handler. Dropping the future stops the consumer immediately, and loses no message.
     pub async fn run<H, R>(self, handler: H, stop: impl Future<Output = ()>)

@@ -27,8 +27,7 @@ pub(crate) struct PendingSync {
 }
 
 impl PendingSync {
-    /// The batch is capped at half of `in_flight`: pending commits occupy slots, so a larger batch could keep new branches out until the
-    /// linger ends.
+    /// The linger ends at half of `in_flight` at the latest, because pending commits occupy slots and could keep new branches out.
     pub(crate) fn new(in_flight: usize) -> Self {
         Self {
             commits: Mutex::default(),

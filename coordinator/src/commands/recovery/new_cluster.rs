@@ -88,7 +88,7 @@ pub(super) async fn recover(from: &Path, config: &Path, accepts_loss: bool) -> R
         source,
     })?;
     let first = first_node(&contents, &config, SystemClock.now())?;
-    let statement = report::survivor(&contents, survivor.node, committed);
+    let statement = report::describe_survivor(&contents, survivor.node, committed);
     if !accepts_loss {
         return Err(BackupError::NotAccepted(statement));
     }

@@ -43,16 +43,16 @@ pub(super) fn describe(file: &Path, contents: &BackupContents) -> String {
 }
 
 /// Where the log of a survivor ends, and what may be missing.
-pub(super) fn survivor(contents: &BackupContents, node: NodeId, committed: u64) -> String {
+pub(super) fn describe_survivor(contents: &BackupContents, node: NodeId, committed: u64) -> String {
     let BackupContents { index, term, .. } = contents;
     let last = contents
         .last_decision
         .map_or("none".to_owned(), |last| last.date().to_string());
     format!(
-        "The log of node {} ends with entry {index} of term {term}, and the node knew that entry {committed} was committed. The members \
-         determine the outcome of later decisions. Its last certain decision: {last}.\nUse the node whose last entry has the highest \
-         term, and break ties by the highest index.\nIf other nodes have led since, their decisions are lost: initiators may know them, \
-         and participants may have applied them.",
+        "The log of node {} ends with entry {index} of term {term}, and the node knew that entry {committed} was committed. The \
+         participants determine the outcome of later decisions. Its last certain decision: {last}.\nUse the node whose last entry has the \
+         highest term, and break ties by the highest index.\nIf other nodes have led since, their decisions are lost: initiators may \
+         know them, and participants may have applied them.",
         node.0
     )
 }

@@ -67,7 +67,7 @@ impl Proposer {
         let (queue, pending) = mpsc::channel(QUEUE);
         // When this task ends, it drops the queue, and all callers get `Unknown`.
         let batcher = tasks.until_cancelled(run_batcher(replica.clone(), pending));
-        tasks.spawn(replica.watched("the proposer task", batcher));
+        tasks.spawn(replica.supervise("the proposer task", batcher));
         Self { queue }
     }
 
@@ -141,7 +141,7 @@ async fn run_batcher(replica: Replica, mut pending: mpsc::Receiver<QueuedCommand
         }
         let full = std::mem::replace(&mut entry, Vec::with_capacity(COMMANDS_PER_ENTRY));
         let proposing = replica.clone();
-        tokio::spawn(replica.watched("a proposal task", async move {
+        tokio::spawn(replica.supervise("a proposal task", async move {
             propose(full, |commands| {
                 let replica = &proposing;
                 async move { replica.propose(commands.as_slice()).await }

@@ -50,7 +50,7 @@ impl AsyncRuntime for RaftRuntime {
     {
         match NODE.try_with(NodeFailure::clone) {
             Ok(node) => {
-                let watched = node.watched("a task of openraft", future);
+                let watched = node.supervise("a task of openraft", future);
                 TokioRuntime::spawn(NODE.scope(node, watched))
             }
             // A task that a gRPC call spawns needs no watcher: if the task panics, that call fails.

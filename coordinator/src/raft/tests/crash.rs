@@ -9,7 +9,7 @@ use openraft::RaftLogReader as _;
 use openraft::storage::RaftLogStorage as _;
 use unanimo_journal::{DiskExecutor, Options, RunningWriter, SimulatedDisk};
 
-use super::fixture::{decide, entry, flushed, identity, log_id, membership, small_journal};
+use super::fixture::{decide, entry, flush_callback, identity, log_id, membership, small_journal};
 use crate::raft::adapter::type_config::{Entry, LogId, Vote};
 use crate::raft::log::store::LogStore;
 
@@ -118,7 +118,7 @@ async fn run(disk: &SimulatedDisk, script: &[Step], after_step: &[usize], wait: 
             Step::Vote(term) => log.save_vote(&Vote::new(*term, *term)).await,
             Step::Append(term, indexes) => {
                 let entries: Vec<Entry> = indexes.clone().map(|index| step_entry(*term, index)).collect();
-                let (callback, answer) = flushed();
+                let (callback, answer) = flush_callback();
                 let appended = log.append(entries, callback).await;
                 waiting.push(record_durable(answer, Arc::clone(&durable), *after, sender));
                 if wait && appended.is_ok() {
@@ -199,7 +199,7 @@ async fn check(disk: &SimulatedDisk, states: &[LogContents], durable: usize, wha
     );
 
     let next = log.bounds().1.map_or(0, |last| last.index + 1);
-    let (callback, answer) = flushed();
+    let (callback, answer) = flush_callback();
     log.append([step_entry(9, next)], callback).await.unwrap();
     answer.await.unwrap();
     let mut expected = found;
@@ -286,12 +286,12 @@ async fn a_failed_write_stops_the_log() {
     let writer = RunningWriter::start(writer, DiskExecutor::Tasks).unwrap();
     log.save_vote(&Vote::new(1, 1)).await.unwrap();
     disk.fail_nth_sync(1, unanimo_journal::UnsyncedLoss::Data);
-    let (callback, answer) = flushed();
+    let (callback, answer) = flush_callback();
     log.append([step_entry(1, 0)], callback).await.unwrap();
     assert!(answer.await.is_err());
     assert!(failed.await.unwrap().contains("raft log"));
     assert!(log.save_vote(&Vote::new(2, 1)).await.is_err());
-    let (callback, answer) = flushed();
+    let (callback, answer) = flush_callback();
     assert!(log.append([step_entry(1, 1)], callback).await.is_err());
     assert!(answer.await.is_err(), "a refused entry was confirmed as durable");
     assert!(log.truncate_after(None).await.is_err());
@@ -306,7 +306,7 @@ async fn an_append_waits_while_the_journal_is_full() {
         ..small_journal()
     };
     let (mut log, writer) = LogStore::open(Arc::new(disk), options, identity(), 512, None).unwrap();
-    let (callback, answer) = flushed();
+    let (callback, answer) = flush_callback();
     let mut appending = Box::pin(log.append((0..100).map(|index| step_entry(1, index)), callback));
     // The writer does not run yet.
     assert!(futures::poll!(&mut appending).is_pending());
@@ -330,7 +330,7 @@ async fn a_vote_a_truncation_and_a_purge_wait_while_the_journal_is_full() {
         let (mut log, writer) = LogStore::open(Arc::new(disk), options, identity(), 512, None).unwrap();
         // Fills the queue.
         let mut filling = log.clone();
-        let (callback, _answer) = flushed();
+        let (callback, _answer) = flush_callback();
         let mut appending = Box::pin(filling.append((0..100).map(|index| step_entry(1, index)), callback));
         assert!(futures::poll!(&mut appending).is_pending());
         drop(appending);

@@ -175,7 +175,7 @@ pub(super) async fn apply(
 }
 
 /// A callback for an append, and its result.
-pub(super) fn flushed() -> (
+pub(super) fn flush_callback() -> (
     IOFlushed<TypeConfig>,
     impl Future<Output = io::Result<()>> + Send + 'static,
 ) {

@@ -6,7 +6,7 @@ use openraft::storage::RaftLogStorage as _;
 use unanimo_core::ClusterId;
 use unanimo_journal::{DiskExecutor, RunningWriter, SimulatedDisk};
 
-use super::fixture::{decide, entry, flushed, identity, log_id, small_journal};
+use super::fixture::{decide, entry, flush_callback, identity, log_id, small_journal};
 use crate::raft::adapter::type_config::Vote;
 use crate::raft::log::identity::LogIdentity;
 use crate::raft::log::store::LogStore;
@@ -18,7 +18,7 @@ async fn write_log(disk: &SimulatedDisk, purged: bool) {
     let writer = RunningWriter::start(writer, DiskExecutor::Tasks).unwrap();
     log.save_vote(&Vote::new(1, 1)).await.unwrap();
     for index in 0..40 {
-        let (callback, durable) = flushed();
+        let (callback, durable) = flush_callback();
         log.append([entry(1, index, &[decide(index, 2, index)])], callback)
             .await
             .unwrap();

@@ -32,7 +32,7 @@ async fn a_panic_in_a_replication_task_fails_the_replica() {
         ..parts
     };
     let replica = start_leader(options, parts).await;
-    let mut failed = replica.failed();
+    let mut failed = replica.watch_failure();
     assert_eq!(*failed.borrow(), None);
     // Commits the first membership.
     replica.propose(vec![decide(1, 1, 1)]).await.unwrap();

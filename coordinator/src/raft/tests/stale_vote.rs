@@ -12,7 +12,7 @@ use unanimo_journal::SimulatedDisk;
 use unanimo_table::MemoryTable;
 
 use super::cluster::node::DEADLINE;
-use super::fixture::{apply, decide, entry, flushed, log_id, membership, snapshots, state_machine};
+use super::fixture::{apply, decide, entry, flush_callback, log_id, membership, snapshots, state_machine};
 use super::stub_node::{StubNode, caller_of};
 use crate::raft::adapter::type_config::{Entry, TypeConfig, Vote};
 
@@ -78,7 +78,7 @@ async fn a_deposed_leader_sends_nothing_under_its_old_vote() {
 async fn purged_entries_are_never_skipped_in_replication() {
     let other = StubNode::default();
     let (mut caller, mut peer, _server) = caller_of(other.clone()).await;
-    let (callback, durable) = flushed();
+    let (callback, durable) = flush_callback();
     let entries = std::iter::once(membership(1, 0, 1..3)).chain((1..20).map(|index| entry(1, index, &[])));
     caller.log.append(entries, callback).await.unwrap();
     durable.await.unwrap();

@@ -6,7 +6,7 @@ use openraft::storage::RaftLogStorage as _;
 use unanimo_journal::{DiskExecutor, RunningWriter, SimulatedDisk};
 use unanimo_table::MemoryTable;
 
-use super::fixture::{cluster_id, decide, entry, flushed, identity, log_id, register, small_journal};
+use super::fixture::{cluster_id, decide, entry, flush_callback, identity, log_id, register, small_journal};
 use crate::raft::adapter::type_config::Vote;
 use crate::raft::log::store::LogStore;
 use crate::raft::{BackupContents, NodeId, Survivor, SurvivorParts};
@@ -22,7 +22,7 @@ async fn write_log(disk: &SimulatedDisk) {
         entry(1, 1, &[decide(1, 2, 2)]),
         entry(1, 2, &[decide(2, 2, 3), register(2, 1, 1)]),
     ];
-    let (callback, durable) = flushed();
+    let (callback, durable) = flush_callback();
     log.append(entries, callback).await.unwrap();
     durable.await.unwrap();
     log.save_committed(Some(log_id(1, 1))).await.unwrap();

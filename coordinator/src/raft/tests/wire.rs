@@ -11,7 +11,7 @@ use unanimo_journal::{DiskExecutor, Options, RunningWriter, SimulatedDisk};
 use unanimo_proto::internal as wire;
 use unanimo_proto::transport::MAX_MESSAGE_BYTES;
 
-use super::fixture::{decide, entry, flushed, identity, log_id, membership};
+use super::fixture::{decide, entry, flush_callback, identity, log_id, membership};
 use crate::raft::adapter::convert::{
     append, entry_from_wire, entry_to_wire, membership_from_wire, required_vote,
 };
@@ -121,7 +121,7 @@ async fn entries_are_limited_to_the_size_of_a_message() {
     .unwrap();
     let writer = RunningWriter::start(writer, DiskExecutor::Tasks).unwrap();
     let commands: Vec<Command> = (0..500).map(|number| decide(number, 4, 1)).collect();
-    let (callback, durable) = flushed();
+    let (callback, durable) = flush_callback();
     log.append((0..100).map(|index| entry(1, index, &commands)), callback)
         .await
         .unwrap();

@@ -179,7 +179,7 @@ async fn a_new_node_without_a_durable_marker_answers_no_messages() {
     let mut site = Site::new(2).await;
     site.options.answer_when_new = false;
     let node = site.start().await;
-    let mut failed = node.replica.failed();
+    let mut failed = node.replica.watch_failure();
     node.replica.admit(|| Err(std::io::Error::other("no space")));
     let channel = TcpConnector::default().channel(&site.address).unwrap();
     let mut client = wire::raft_client::RaftClient::new(channel);
@@ -242,14 +242,14 @@ async fn a_failed_snapshot_write_stops_the_replica_but_a_damaged_snapshot_does_n
     };
     assert_eq!(send().await, Some(ErrorReason::Malformed));
     assert_eq!(
-        *node.replica.failed().borrow(),
+        *node.replica.watch_failure().borrow(),
         None,
         "a damaged snapshot failed the receiver"
     );
     // The next file cannot be created, because a folder has its name.
     std::fs::create_dir(site.path("snapshots").join("1.tmp")).unwrap();
     assert_eq!(send().await, Some(ErrorReason::StorageFailed));
-    let reason = node.replica.failed().borrow().clone().unwrap().to_string();
+    let reason = node.replica.watch_failure().borrow().clone().unwrap().to_string();
     assert!(reason.contains("snapshot"), "{reason}");
     node.stop().await;
 }

@@ -68,7 +68,7 @@ async fn a_failed_write_of_log_or_table_stops_the_replica() {
         let (log, table) = (SimulatedDisk::new(), MemoryTable::new());
         let replica = start_single_node(&log, &table, &SimulatedDisk::new()).await;
         replica.propose(vec![decide(1, 1, 1)]).await.unwrap();
-        assert!(replica.failed().borrow().is_none());
+        assert!(replica.watch_failure().borrow().is_none());
         match part {
             "log" => log.fail_nth_sync(1, UnsyncedLoss::Nothing),
             _ => table.fail_next_apply(),
@@ -78,7 +78,7 @@ async fn a_failed_write_of_log_or_table_stops_the_replica() {
             matches!(proposed, Err(ProposeError::Failed(_) | ProposeError::Unknown)),
             "{part}: {proposed:?}"
         );
-        let mut failed = replica.failed();
+        let mut failed = replica.watch_failure();
         let reason = timeout(DEADLINE, failed.wait_for(Option::is_some))
             .await
             .unwrap()
@@ -118,9 +118,9 @@ async fn a_failed_read_of_the_table_stops_the_replica() {
         let mut batch = Batch::new();
         batch.put("key", "value");
         assert!(table.apply(batch).is_err());
-        assert_eq!(*replica.failed().borrow(), None);
+        assert_eq!(*replica.watch_failure().borrow(), None);
         assert!(read(&replica));
-        let reason = replica.failed().borrow().clone().unwrap().to_string();
+        let reason = replica.watch_failure().borrow().clone().unwrap().to_string();
         assert!(reason.contains("table"), "{reason}");
         replica.shutdown().await;
     }
