@@ -16,6 +16,7 @@ use crate::checks::start::StartCheck;
 use crate::connections::connection::column;
 use crate::connections::driver::Driver;
 use crate::journal::early_records::{Announcement, EarlyRecords};
+use crate::journal::tables::RecordVersion;
 use crate::journal::{Journal, LINGER_MIN_SIBLINGS, RecordResult, VoteBatch, tables};
 use crate::promise_kind::PromiseKind;
 use crate::server::{BATCH, Server};
@@ -78,7 +79,7 @@ impl<D: Driver> JournalClient<D> {
 
     pub(super) async fn delete_unused_records(&self) -> Result<(), ResourceError> {
         while let Some(record @ (transaction, witness)) = self.early_records.next_unused() {
-            self.forget_record(transaction, witness).await?;
+            self.forget_record(transaction, witness.into()).await?;
             self.early_records.note_deleted(record);
         }
         Ok(())
@@ -362,26 +363,26 @@ impl<D: Driver> JournalClient<D> {
     pub(crate) async fn roll_back_promise(&self, transaction: TransactionId) -> Result<(), ResourceError> {
         // Read before the rollback, because the prepared transaction locks the branch until then. Afterwards another process may write a
         // record for a late Prepare.
-        let witness = tables::witness_of(&self.server.names, transaction);
-        let rows = self.server.rows(&witness).await?;
+        let version = tables::version_of(&self.server.names, transaction);
+        let rows = self.server.rows(&version).await?;
         if self.server.roll_back(transaction).await?
-            && let Ok(generation) = column(rows.first(), 0).parse().map(Generation)
-            && let Ok(position) = column(rows.first(), 1).parse().map(Position)
+            && let Ok(position) = column(rows.first(), 0).parse().map(Position)
+            && let Ok(tag) = column(rows.first(), 1).parse()
         {
-            self.forget_record(transaction, Witness { generation, position })
+            self.forget_record(transaction, RecordVersion { position, tag })
                 .await?;
         }
         Ok(())
     }
 
-    /// Deletes the record of a promise that was not made, or was rolled back. Deletes only the record at this position, because the branch
-    /// is unlocked, and another process may have promised it since.
+    /// Deletes the record of a promise that was not made, or was rolled back. Deletes only this version, because the branch is unlocked,
+    /// and another process may have promised it since.
     pub(super) async fn forget_record(
         &self,
         transaction: TransactionId,
-        witness: Witness,
+        version: RecordVersion,
     ) -> Result<(), ResourceError> {
-        let delete = tables::delete_record(&self.server.names, transaction, witness);
+        let delete = tables::delete_record(&self.server.names, transaction, version);
         self.server.rows(&delete).await.map(drop)
     }
 }

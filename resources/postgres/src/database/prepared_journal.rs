@@ -170,7 +170,10 @@ impl<D: Driver> PreparedJournal<D> {
         // The replaced record may belong to a Yes whose prepared transaction was rolled back by hand. If the record were deleted, the
         // Commit for that Yes would be refused as a violation instead of being reported as a lost promise.
         if !has_replaced {
-            self.0.journal().forget_record(transaction, witness).await?;
+            self.0
+                .journal()
+                .forget_record(transaction, witness.into())
+                .await?;
         }
         Ok(if is_duplicate { Promise::Elsewhere } else { refused })
     }

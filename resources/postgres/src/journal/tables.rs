@@ -359,24 +359,39 @@ pub(crate) fn forget_committed(names: &Names, kind: PromiseKind, transactions: &
     kind.reading(format!("{delete} and exists ({mark})"))
 }
 
-/// Reads the journal's generation, and the position of the record of a promise.
-pub(crate) fn witness_of(names: &Names, transaction: TransactionId) -> String {
-    let participant = literal(&names.owner());
+/// Identifies one write of a record. The position alone does not, because a promoted standby may give the same position to a retry.
+#[derive(Clone, Copy)]
+pub(crate) struct RecordVersion {
+    pub(crate) position: Position,
+    /// The [tag](generation_tag) of the server that had the record at this position.
+    pub(crate) tag: u32,
+}
+
+impl From<Witness> for RecordVersion {
+    fn from(witness: Witness) -> Self {
+        Self {
+            position: witness.position,
+            tag: witness.generation.0 as u32,
+        }
+    }
+}
+
+/// Reads the [`RecordVersion`] of a promise. Needs no current generation, because an Abort may precede the first heartbeat after a restart.
+pub(crate) fn version_of(names: &Names, transaction: TransactionId) -> String {
+    let (participant, tag) = (literal(&names.owner()), generation_tag(RUN));
     format!(
-        "select generation, promise.position from unanimo_promises promise join unanimo_participants using (participant) \
-         where participant = {participant} and transaction = '{transaction}'"
+        "select position, {tag} from unanimo_promises where participant = {participant} and transaction = '{transaction}'"
     )
 }
 
-/// Deletes the record at this position, unless its transaction is prepared. Deletes nothing in another generation: a promoted standby may
-/// lack the rollback, or may have given the same position to a retry.
-pub(crate) fn delete_record(names: &Names, transaction: TransactionId, witness: Witness) -> String {
-    let (participant, Position(position)) = (literal(&names.owner()), witness.position);
-    let is_current = is_current(&participant, &witness.generation.0.to_string());
+/// Deletes this version of a record, unless its transaction is prepared.
+pub(crate) fn delete_record(names: &Names, transaction: TransactionId, version: RecordVersion) -> String {
+    let (participant, Position(position)) = (literal(&names.owner()), version.position);
     format!(
         "set local synchronous_commit = off; delete from unanimo_promises \
-         where participant = {participant} and transaction = '{transaction}' and position = {position} \
-         and exists (select from unanimo_participants where {is_current}) and not exists ({})",
+         where participant = {participant} and transaction = '{transaction}' and position = {position} and {} = {} and not exists ({})",
+        generation_tag(RUN),
+        version.tag,
         select_prepared(names, transaction)
     )
 }
@@ -533,10 +548,6 @@ mod tests {
             begin_generation(&names, None)
         );
         let current: u64 = first_column(&client, &begin).await[0].parse().unwrap();
-        client
-            .batch_execute(&confirm(&names, current, None))
-            .await
-            .unwrap();
         for (transaction, generation) in [(prepared, current), (retried, current - 1), (aborted, current)] {
             let insert = format!(
                 "insert into unanimo_promises values ({}, '{transaction}', 7, '')",
@@ -546,7 +557,7 @@ mod tests {
                 generation: Generation(generation),
                 position: Position(7),
             };
-            for statements in [insert, delete_record(&names, transaction, witness)] {
+            for statements in [insert, delete_record(&names, transaction, witness.into())] {
                 client.batch_execute(&statements).await.unwrap();
             }
         }

@@ -4,7 +4,7 @@ use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use futures::future::join_all;
-use tokio::time::{advance, pause};
+use tokio::time::{advance, pause, resume};
 use unanimo_core::RequestHash;
 use unanimo_participant::shared_journal::{CLOSED, Lookup, Promise, SharedJournal};
 use unanimo_participant::{Bytes, Preparation, ResourceError, ResourceManager as _};
@@ -186,6 +186,21 @@ async fn load_pauses_speculation_until_a_whole_interval_is_quiet() {
         service
             .journal
             .announce(transaction(16), RequestHash::NONE, &|| "early".into());
+        // The announcement begins the pause, and each record under load extends it.
+        service.journal.open_promises().await.unwrap();
+        service
+            .run(17, Script::new(&["select pg_current_xact_id()"]).bytes())
+            .await
+            .unwrap();
+        // The group commit lingers on a timer.
+        resume();
+        let vote = service
+            .journal
+            .promise(transaction(17), RequestHash::NONE, "late".into())
+            .await;
+        pause();
+        assert!(matches!(vote, Ok(Promise::Yes(_))), "{vote:?}");
+        commit(&service.postgres, 17, Bytes::new()).await;
         blocking.commit().await.unwrap();
     };
     tokio::join!(join_all(load), announcing);
@@ -211,6 +226,30 @@ async fn an_unused_record_is_not_deleted_in_another_generation() {
     journal_of(&service.postgres).await.open_promises().await.unwrap();
     let found = service.journal.find(transaction(1)).await.unwrap();
     assert!(matches!(found, Lookup::Unprepared { .. }), "{found:?}");
+}
+
+#[tokio::test]
+async fn an_abort_deletes_its_record_before_the_next_generation_begins() {
+    let world = World::new("early_abort").await;
+    let service = Service::start(&world).await;
+    service.run(1, take_seat(1)).await.unwrap();
+    let vote = service
+        .journal
+        .promise(transaction(1), RequestHash::NONE, "late".into())
+        .await;
+    assert!(matches!(vote, Ok(Promise::Yes(_))), "{vote:?}");
+    world
+        .client
+        .batch_execute("vacuum full unanimo_participants")
+        .await
+        .unwrap();
+    service
+        .postgres
+        .abort(transaction(1), Some(Bytes::new()))
+        .await
+        .unwrap();
+    let found = journal_of(&service.postgres).await.find(transaction(1)).await;
+    assert_eq!(found.unwrap(), Lookup::Nothing);
 }
 
 #[tokio::test]
