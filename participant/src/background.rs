@@ -11,7 +11,7 @@ use unanimo_proto::exchange::yield_to_ready_tasks;
 use crate::DiskExecutor;
 use crate::blocking::run_blocking;
 use crate::branch::{Branches, Dependencies, FinishedBranches};
-use crate::lifecycle::{Lifecycle, spawn_watched};
+use crate::lifecycle::{Lifecycle, spawn_supervised};
 use crate::resource_manager::{EndedTransactions, ResourceCalls};
 use crate::statistics::Counters;
 use crate::storage::Store;
@@ -40,19 +40,19 @@ pub(crate) fn spawn_tasks(
         ..
     } = dependencies;
     let finished = Arc::new(FinishedBranches::new(branches, dependencies, disk_executor));
-    spawn_watched(
+    spawn_supervised(
         lifecycle,
         confirm_recorded(branches.clone(), store.clone(), lifecycle.clone()),
     );
-    spawn_watched(lifecycle, cancel_on_stop(branches.clone(), lifecycle.clone()));
-    spawn_watched(lifecycle, expire_waiters(branches.clone(), lifecycle.clone()));
-    spawn_watched(lifecycle, flush_prepared(store.clone(), lifecycle.clone()));
-    spawn_watched(lifecycle, finished.clone().flush_finished());
-    spawn_watched(
+    spawn_supervised(lifecycle, cancel_on_stop(branches.clone(), lifecycle.clone()));
+    spawn_supervised(lifecycle, expire_waiters(branches.clone(), lifecycle.clone()));
+    spawn_supervised(lifecycle, flush_prepared(store.clone(), lifecycle.clone()));
+    spawn_supervised(lifecycle, finished.clone().flush_finished());
+    spawn_supervised(
         lifecycle,
         forget_ended(calls.clone(), ended.clone(), lifecycle.clone()),
     );
-    spawn_watched(lifecycle, finished.forget_closed());
+    spawn_supervised(lifecycle, finished.forget_closed());
     let checking = check_unread(
         Arc::clone(store),
         Arc::clone(&dependencies.counters),
@@ -60,7 +60,7 @@ pub(crate) fn spawn_tasks(
         Arc::clone(lifecycle),
         disk_executor,
     );
-    spawn_watched(lifecycle, checking);
+    spawn_supervised(lifecycle, checking);
 }
 
 /// Steps branches whose record is durable, in one batch per fsync, so that their answers share a message. This is a separate task, so that

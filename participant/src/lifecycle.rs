@@ -1,4 +1,4 @@
-//! The states of a participant, and the calls that each admits. A panic in a watched task stops the participant.
+//! The states of a participant, and the calls that each admits. A panic in a supervised task stops the participant.
 
 use std::panic::{AssertUnwindSafe, resume_unwind};
 use std::sync::Arc;
@@ -27,25 +27,25 @@ pub(crate) enum ParticipantState {
 }
 
 /// Spawns a background task that stops the participant if it panics.
-pub(crate) fn spawn_watched(
+pub(crate) fn spawn_supervised(
     lifecycle: &Arc<Lifecycle>,
     task: impl Future<Output = ()> + Send + 'static,
 ) -> JoinHandle<()> {
-    lifecycle.runtime.spawn(watched(lifecycle, task))
+    lifecycle.runtime.spawn(supervise(lifecycle, task))
 }
 
-/// Like [`spawn_watched`], for a task that a shutdown waits for.
+/// Like [`spawn_supervised`], for a task that a shutdown waits for.
 pub(crate) fn spawn_tracked(
     lifecycle: &Arc<Lifecycle>,
     tasks: &TaskTracker,
     task: impl Future<Output = ()> + Send + 'static,
 ) -> JoinHandle<()> {
-    tasks.spawn_on(watched(lifecycle, task), &lifecycle.runtime)
+    tasks.spawn_on(supervise(lifecycle, task), &lifecycle.runtime)
 }
 
 /// Wraps a detached task. A panic stops the participant, because otherwise the task's work would silently remain undone: for example,
 /// branches in doubt would never inquire.
-pub(crate) fn watched<F: Future<Output = ()>>(
+pub(crate) fn supervise<F: Future<Output = ()>>(
     lifecycle: &Arc<Lifecycle>,
     task: F,
 ) -> impl Future<Output = ()> + use<F> {
@@ -298,7 +298,7 @@ mod tests {
             let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
             let _entered = runtime.enter();
             [
-                spawn_watched(&lifecycle, async {}),
+                spawn_supervised(&lifecycle, async {}),
                 spawn_tracked(&lifecycle, &TaskTracker::new(), async {}),
             ]
         });
@@ -312,12 +312,12 @@ mod tests {
         let lifecycle = Arc::new(Lifecycle::new());
         lifecycle.serve();
         let (sender, ended) = tokio::sync::oneshot::channel::<()>();
-        spawn_watched(&lifecycle, async move {
+        spawn_supervised(&lifecycle, async move {
             drop(sender);
         });
         assert!(ended.await.is_err());
         lifecycle.admit().unwrap();
-        spawn_watched(&lifecycle, async { panic!("injected panic") });
+        spawn_supervised(&lifecycle, async { panic!("injected panic") });
         let stopped = tokio::time::timeout(std::time::Duration::from_secs(10), lifecycle.stopped());
         assert!(matches!(stopped.await.unwrap(), StopReason::Broken));
         assert!(lifecycle.admit().is_err());

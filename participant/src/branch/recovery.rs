@@ -12,7 +12,7 @@ use unanimo_core::{BranchInput, Finish, TransactionId};
 use super::dependencies::Dependencies;
 use super::entry::{Entry, Requester};
 use super::registry::Branches;
-use crate::lifecycle::{Lifecycle, spawn_tracked, spawn_watched};
+use crate::lifecycle::{Lifecycle, spawn_supervised, spawn_tracked};
 use crate::resource_manager::{HoldRestorer, ResourceCalls};
 use crate::storage::Store;
 use crate::{ParticipantOptions, StartError};
@@ -105,7 +105,7 @@ impl BranchRecovery {
         let until = Instant::now() + ABORT_TIMEOUT;
         for transaction in unpromised.iter().copied() {
             let (calls, lifecycle) = (Arc::clone(&self.calls), Arc::clone(&self.lifecycle));
-            let mut aborting = spawn_watched(&self.lifecycle, async move {
+            let mut aborting = spawn_supervised(&self.lifecycle, async move {
                 // Both are cancel-safe; unfinished aborts are retried after the next start.
                 tokio::select! {
                     biased;

@@ -36,7 +36,7 @@ use super::in_doubt::BranchesInDoubt;
 use super::positions::JournalPositions;
 use crate::StopReason;
 use crate::error::Refusal;
-use crate::lifecycle::{Lifecycle, spawn_watched};
+use crate::lifecycle::{Lifecycle, spawn_supervised};
 use crate::resource_manager::StuckBranches;
 use crate::statistics::Counters;
 use crate::storage::Store;
@@ -290,7 +290,7 @@ impl Branches {
                 branches.step(transaction, BranchInput::DeadlinePassed, Requester::Internal);
             }
         };
-        let timer = spawn_watched(&self.lifecycle, expiry);
+        let timer = spawn_supervised(&self.lifecycle, expiry);
         entry.timer = Some(AbortOnDropHandle::new(timer));
     }
 

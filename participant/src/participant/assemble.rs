@@ -23,7 +23,7 @@ use crate::branch::{
     BranchRecovery, Branches, BranchesInDoubt, CommitSyncer, Dependencies, MessageRouter, SetAsideBranches,
     SharedBranches,
 };
-use crate::lifecycle::{Lifecycle, spawn_watched};
+use crate::lifecycle::{Lifecycle, spawn_supervised};
 use crate::observer::observe;
 use crate::peers::Peers;
 use crate::resource_manager::{
@@ -219,7 +219,7 @@ impl Assembly {
         let set_aside = SetAsideBranches::new(&branches, &dependencies);
         let commit_syncer = Arc::new(CommitSyncer::new(&branches, &dependencies));
         spawn_tasks(&branches, &dependencies, self.parts.writing);
-        spawn_watched(&self.lifecycle, Arc::clone(&commit_syncer).run());
+        spawn_supervised(&self.lifecycle, Arc::clone(&commit_syncer).run());
         self.spawn_observer(&branches, &dependencies);
         let router = MessageRouter::new(
             &branches,
@@ -269,7 +269,7 @@ impl Assembly {
             Arc::clone(&self.lifecycle),
             Arc::clone(&self.parts.clock),
         );
-        spawn_watched(&self.lifecycle, observer);
+        spawn_supervised(&self.lifecycle, observer);
     }
 }
 

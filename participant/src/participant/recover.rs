@@ -9,7 +9,7 @@ use unanimo_core::participant::RecoveredBranch;
 use super::Participant;
 use crate::StartError;
 use crate::coordinator_client::{Inquirer, Registrar, SharedRegistrar};
-use crate::lifecycle::spawn_watched;
+use crate::lifecycle::spawn_supervised;
 
 impl Participant {
     /// The second half of [`start`](Self::start): restores the holds of every prepared branch, then accepts traffic. Recovery
@@ -47,7 +47,7 @@ impl Participant {
             .unwrap_or_else(PoisonError::into_inner)
             .take();
         if let Some(promises) = promises {
-            spawn_watched(&inner.lifecycle, self.clone().run_recovery(promises));
+            spawn_supervised(&inner.lifecycle, self.clone().run_recovery(promises));
         }
     }
 
@@ -97,11 +97,11 @@ impl Participant {
                 jitter: Arc::clone(&inner.jitter),
                 is_failing: AtomicBool::new(false),
             };
-            spawn_watched(&inner.lifecycle, registrar.run());
+            spawn_supervised(&inner.lifecycle, registrar.run());
         } else {
             self.spawn_registrar(unpromised);
         }
-        spawn_watched(
+        spawn_supervised(
             &inner.lifecycle,
             Inquirer {
                 client: inner.client.clone(),
@@ -118,7 +118,7 @@ impl Participant {
 
     fn spawn_registrar(&self, unpromised: Vec<TransactionId>) {
         let inner = &self.inner;
-        spawn_watched(
+        spawn_supervised(
             &inner.lifecycle,
             Registrar {
                 client: inner.client.clone(),

@@ -10,7 +10,7 @@ use unanimo_journal::RunningWriter;
 use super::{Inner, Participant};
 use crate::StopReason;
 use crate::blocking::run_blocking;
-use crate::lifecycle::watched;
+use crate::lifecycle::supervise;
 
 impl Participant {
     /// Resolves when the participant has stopped, with the reason. Unless that is [`StopReason::Shutdown`], the process should
@@ -83,7 +83,7 @@ impl Participant {
             let guard = ShutdownGuard(Arc::clone(inner));
             // A signal handler may have no runtime.
             let runtime = Handle::try_current().unwrap_or_else(|_| inner.lifecycle.runtime().clone());
-            runtime.spawn(async move { watched(&guard.0.lifecycle, guard.0.end(writers)).await });
+            runtime.spawn(async move { supervise(&guard.0.lifecycle, guard.0.end(writers)).await });
         }
     }
 

@@ -26,7 +26,7 @@ use unanimo_proto::v1::participant_server::ParticipantServer;
 use unanimo_proto::with_reflection;
 
 use super::grpc::AllowedCallers;
-use crate::lifecycle::{Lifecycle, ParticipantState, spawn_watched};
+use crate::lifecycle::{Lifecycle, ParticipantState, spawn_supervised};
 use crate::{Endpoint, Participant, ServeError, StopReason};
 
 /// Time for connections to close after every call has been answered.
@@ -175,7 +175,7 @@ impl Participant {
             "setting the initial health status must not block"
         );
         let reporting = report(Arc::clone(self.lifecycle()), reporter);
-        spawn_watched(self.lifecycle(), reporting);
+        spawn_supervised(self.lifecycle(), reporting);
         HealthServer::new(service)
     }
 
