@@ -1,5 +1,6 @@
 //! Code that the database adapters share, in addition to the [shared journal](crate::shared_journal).
 
+mod decision_queue;
 mod earlier_runs;
 mod expired_holds;
 mod handlers;
@@ -9,6 +10,7 @@ mod promise_checks;
 mod sweep;
 mod wrong_setting;
 
+pub use decision_queue::DecisionQueue;
 pub use earlier_runs::EarlierRuns;
 pub use expired_holds::HoldSearch;
 pub use handlers::{Handlers, Ticket, is_ticket};
