@@ -1,7 +1,6 @@
 //! Branches of a participant with a shared journal. Another process may have promised or committed such a branch, or may be working on it.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use tokio::time::{Instant, timeout_at};
 use tokio_util::task::TaskTracker;
@@ -17,13 +16,10 @@ use crate::error::Refusal;
 use crate::lifecycle::{Lifecycle, spawn_tracked};
 use crate::peers::PeerAnswer;
 use crate::resource_manager::{
-    CallSupervisor, JournaledBranch, POLL_INTERVAL, Release, ResourceCalls, SharedCalls, StuckBranches,
-    StuckCall,
+    CallSupervisor, JournaledBranch, MAX_POLL_BACKOFF, POLL_INTERVAL, Release, ResourceCalls, SharedCalls,
+    StuckBranches, StuckCall,
 };
 use crate::storage::Store;
-
-/// Maximum backoff while polling the shared journal for a promise.
-const MAX_POLL_BACKOFF: Duration = Duration::from_millis(500);
 
 /// The branches of a participant whose processes share a journal.
 pub(crate) struct SharedBranches {

@@ -13,7 +13,7 @@ use futures::future::BoxFuture;
 use unanimo_core::participant::shared_commit_witness;
 use unanimo_core::{Generation, Operation, Resolution, TransactionId, error_chain};
 
-pub(crate) use self::shared::{JournaledBranch, POLL_INTERVAL};
+pub(crate) use self::shared::{JournaledBranch, MAX_POLL_BACKOFF, POLL_INTERVAL};
 use super::any_resource_manager::AnyResourceManager;
 use super::restore::HoldRestorer;
 use super::shared_calls::{LOCKED, SharedCalls};

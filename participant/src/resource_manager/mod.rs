@@ -14,7 +14,7 @@ mod supervisor;
 
 pub(crate) use any_resource_manager::AnyResourceManager;
 pub use api::{Durable, LockHolder, Preparation, ResourceManager, Settlement};
-pub(crate) use calls::{JournaledBranch, POLL_INTERVAL, ResourceCalls};
+pub(crate) use calls::{JournaledBranch, MAX_POLL_BACKOFF, POLL_INTERVAL, ResourceCalls};
 pub(crate) use ended_transactions::EndedTransactions;
 pub(crate) use pending_sync::{PendingCommit, PendingSync};
 pub(crate) use restore::HoldRestorer;

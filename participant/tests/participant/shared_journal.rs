@@ -197,13 +197,17 @@ impl SharedJournal for Journal {
 }
 
 impl ResourceManager for Journal {
-    /// Answers ReadOnly to `read`, No to `no`, and Yes to any other operation.
+    /// Answers ReadOnly to `read`, No to `no`, a transient No to `busy` even if another process has promised, and Yes to any other operation.
     async fn prepare(
         &self,
         transaction: TransactionId,
         operation: Bytes,
     ) -> Result<Preparation, ResourceError> {
         let _operated = self.operating.lock().await;
+        if operation == "busy" {
+            let reason = "busy: no connection".to_owned();
+            return Ok(Preparation::No { reason });
+        }
         match self.promises.lock().unwrap().get(&transaction) {
             None | Some(Lookup::Unprepared { .. }) => {}
             Some(_) => return Err(ResourceError::elsewhere()),
@@ -689,6 +693,34 @@ async fn a_process_that_voted_no_repeats_a_peers_later_yes() {
     for peer in [&second, &first] {
         assert_eq!(peer.prepare(promised, "x").await.unwrap().vote, Vote::Yes);
     }
+}
+
+#[tokio::test]
+async fn a_busy_process_refuses_only_what_no_peer_has_promised() {
+    let coordinator = FakeCoordinator::start();
+    let journal = Journal::new();
+    let (_promising, first) = start(&coordinator, journal.clone()).await;
+    let (_busy, second) = start(&coordinator, journal.clone()).await;
+    let [promised, new] = [2, 3].map(transaction);
+    first.yes(promised).await;
+    // The first lookup finds the peer still writing its promise.
+    let by = Some("127.0.0.1:9".to_owned());
+    let promise = journal
+        .promises
+        .lock()
+        .unwrap()
+        .insert(promised, Lookup::Held { by });
+    let writing = async {
+        eventually("a lookup", || journal.lookups.load(Ordering::Relaxed) > 0).await;
+        journal
+            .promises
+            .lock()
+            .unwrap()
+            .insert(promised, promise.unwrap());
+    };
+    let (voted, ()) = tokio::join!(second.prepare(promised, "busy"), writing);
+    assert_eq!(voted.unwrap().vote, Vote::Yes);
+    assert_eq!(second.no(new, "busy").await, "busy: no connection");
 }
 
 #[tokio::test]

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use unanimo_core::participant::shared_commit_witness;
+use unanimo_core::participant::{Backoff, shared_commit_witness};
 use unanimo_core::table::Witness;
 use unanimo_core::{
-    BUSY, BranchInput, Operation, PrepareRequest, Prepared, Record, RequestHash, Resolution, TransactionId,
-    Vote,
+    BUSY, BranchInput, Operation, PrepareRequest, Prepared, Record, RequestHash, Resolution, Timestamp,
+    TransactionId, Vote,
 };
 use unanimo_proto::PrepareVote;
 use unanimo_proto::storage::{decode_participant_record, encode_participant_record};
@@ -22,6 +22,9 @@ use crate::shared_journal::{Lookup, Promise, SharedState};
 
 /// Poll interval while another process works on a transaction.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// Maximum backoff while polling the shared journal for a promise.
+pub(crate) const MAX_POLL_BACKOFF: Duration = Duration::from_millis(500);
 
 /// The state of a transaction in the shared journal.
 pub(crate) enum JournaledBranch {
@@ -60,6 +63,13 @@ impl ResourceCalls {
             let reason = match self.try_prepare(transaction, operation).await? {
                 Ok(Resolution::Yes { redo }) => {
                     return self.promise(shared, transaction, redo, request).await;
+                }
+                // The operation may have failed before it locked the branch, as in an exhausted pool, and so have missed a promise of
+                // another process.
+                Ok(Resolution::No { reason }) if reason.starts_with(BUSY) => {
+                    let lookup = Box::pin(self.find_after_holder(shared, transaction));
+                    let known = resolution_elsewhere(shared, lookup, request.deadline);
+                    return Some(known.await?.unwrap_or(Resolution::No { reason }));
                 }
                 Ok(without_holds) => return Some(without_holds),
                 Err(reason) => reason,
@@ -206,29 +216,23 @@ impl ResourceCalls {
             Err(failure) => truncated(self.supervisor.reason_if_survivable(failure)?),
         };
         // After a failed call the promise may exist nevertheless, and another process may have voted Yes since.
-        let asking = self.resolution_elsewhere(shared, transaction);
-        let within = deadline.since(shared.clock.now()).max(POLL_INTERVAL);
-        if let Ok(known) = tokio::time::timeout(within, asking).await
-            && let Some(resolution) = known?
-        {
-            return Some(resolution);
-        }
-        Some(Resolution::NoWithHolds { reason, redo: held })
+        let known = resolution_elsewhere(shared, self.find(shared, transaction), deadline).await?;
+        Some(known.unwrap_or(Resolution::NoWithHolds { reason, redo: held }))
     }
 
-    /// The branch's resolution according to the shared journal, if any process has promised or committed the transaction.
-    async fn resolution_elsewhere(
+    /// As [`find`](Self::find), but waits while another process works on the branch, because that process may be writing its promise.
+    async fn find_after_holder(
         &self,
         shared: &SharedCalls,
         transaction: TransactionId,
-    ) -> Option<Option<Resolution>> {
-        Some(match self.find(shared, transaction).await? {
-            JournaledBranch::Promised { promise, witness } => Some(Resolution::Promised { promise, witness }),
-            JournaledBranch::Committed { request_hash } => Some(Resolution::Committed { request_hash }),
-            JournaledBranch::Nothing | JournaledBranch::Held { .. } | JournaledBranch::Unprepared { .. } => {
-                None
+    ) -> Option<JournaledBranch> {
+        let mut backoff = Backoff::new(POLL_INTERVAL, MAX_POLL_BACKOFF);
+        loop {
+            match self.find(shared, transaction).await? {
+                JournaledBranch::Held { by: Some(_) } => self.supervisor.wait(backoff.next_delay()).await?,
+                found => return Some(found),
             }
-        })
+        }
     }
 
     /// Looks a transaction up in the shared journal. None if the participant stops.
@@ -328,6 +332,24 @@ impl ResourceCalls {
             .retry_until_done("sync", || Box::pin(shared.sync()))
             .await
     }
+}
+
+/// The branch's resolution according to the shared journal, if any process has promised or committed the transaction, and the journal
+/// answers before the deadline. None if the participant stops.
+async fn resolution_elsewhere(
+    shared: &SharedCalls,
+    lookup: impl Future<Output = Option<JournaledBranch>>,
+    deadline: Timestamp,
+) -> Option<Option<Resolution>> {
+    let within = deadline.since(shared.clock.now()).max(POLL_INTERVAL);
+    let Ok(found) = tokio::time::timeout(within, lookup).await else {
+        return Some(None);
+    };
+    Some(match found? {
+        JournaledBranch::Promised { promise, witness } => Some(Resolution::Promised { promise, witness }),
+        JournaledBranch::Committed { request_hash } => Some(Resolution::Committed { request_hash }),
+        JournaledBranch::Nothing | JournaledBranch::Held { .. } | JournaledBranch::Unprepared { .. } => None,
+    })
 }
 
 /// The promise for a request, and its record for the shared journal.
