@@ -26,7 +26,8 @@ pub struct MariaDbOptions {
     /// Maximum connections for operations. With XA, an interactive transaction occupies a connection from its first operation to its vote.
     /// A prepared branch keeps its connection until the decision, unless the pool runs out. Default 16.
     pub connections: usize,
-    /// Maximum connections for commits, aborts and recovery, which operations never use. Default 8.
+    /// Maximum connections for commits, aborts and recovery, which operations never use. While more than four decisions per connection
+    /// are queued, new reservations wait. Default 8.
     pub finishing_connections: usize,
     /// Lock timeout of an operation's statements, in whole seconds; with zero they do not wait. After a timeout the vote is No, and a
     /// retry may succeed. Default 1 s. It should be short, because no database detects a deadlock between two services.

@@ -1,7 +1,6 @@
 //! Reservations: a promise is an ordinary commit, whose effect the service confirms or cancels after the decision.
 
 mod cancelled_call;
-mod confirm_priority;
 mod hold_table;
 mod holds;
 mod journal;
@@ -21,14 +20,13 @@ use unanimo_participant::{
 
 use crate::branch::branches::Branch;
 use crate::branch::database::Database;
-use crate::connections::deadline::{try_with_timeout, with_timeout};
+use crate::connections::deadline::{TIMEOUT, try_with_timeout, with_timeout};
 use crate::connections::failure::{BoxError, Failure};
 use crate::connections::session::{RELEASE_GUARD, ROLLBACK, Session, Start};
 use crate::connections::sql::Sql;
 use crate::journal::tables;
 use crate::names::Redo;
 use crate::table;
-use confirm_priority::ConfirmPriority;
 pub use holds::Holds;
 use journal::ReservationJournal;
 
@@ -69,6 +67,8 @@ pub trait Reservation: Send + Sync + 'static {
 
     /// Applies the operation's visible effects. Runs at read committed, whatever the server's default, and so takes no gap locks.
     ///
+    /// If the process freezes or is cut off meanwhile, the server keeps the method's row locks for 30 s.
+    ///
     /// # Errors
     ///
     /// The method is retried until it succeeds, because the transaction is committed. It must not commit, even in a stored procedure:
@@ -95,7 +95,6 @@ pub trait Reservation: Send + Sync + 'static {
 pub struct Reservations<R> {
     database: Arc<Database>,
     service: Arc<R>,
-    priority: Arc<ConfirmPriority>,
 }
 
 impl<R> Clone for Reservations<R> {
@@ -103,7 +102,6 @@ impl<R> Clone for Reservations<R> {
         Self {
             database: Arc::clone(&self.database),
             service: Arc::clone(&self.service),
-            priority: Arc::clone(&self.priority),
         }
     }
 }
@@ -131,7 +129,6 @@ impl<R: Reservation> Reservations<R> {
         Self {
             database,
             service: Arc::new(service),
-            priority: Arc::default(),
         }
     }
 
@@ -145,10 +142,11 @@ impl<R: Reservation> Reservations<R> {
         transaction: TransactionId,
         bytes: &Bytes,
     ) -> Result<Preparation, ResourceError> {
-        let running = self.priority.begin_reserve();
+        let priority = self.database.confirm_priority();
+        let running = priority.begin_reserve();
         let vote = self.reserve(transaction, bytes.clone()).await?;
         let is_final_no = matches!(&vote, Preparation::No { reason } if !reason.starts_with(BUSY));
-        if is_final_no && self.priority.wait_for_overtaken(running).await {
+        if is_final_no && priority.wait_for_overtaken(running).await {
             return self.reserve(transaction, bytes.clone()).await;
         }
         Ok(vote)
@@ -207,6 +205,13 @@ impl<R: Reservation> Reservations<R> {
                 }
             }
             // Releases the guard savepoint, which fails if the operation has committed its changes itself.
+            Ok(Vote::ReadOnly) if shares_journal => match with_timeout(session.run(RELEASE_GUARD)).await? {
+                Ok(()) => {
+                    let (journal, vote) = (self.journal(), Preparation::ReadOnly);
+                    return journal.end_unpromised(vote, session, call, transaction).await;
+                }
+                Err(failure) => failure,
+            },
             Ok(Vote::ReadOnly) => {
                 match with_timeout(session.run(&format!("{RELEASE_GUARD}; {rollback}"))).await? {
                     Ok(()) => {
@@ -223,8 +228,9 @@ impl<R: Reservation> Reservations<R> {
         match shares_journal {
             false => database.refuse(refused, session, call, &rollback).await,
             true => {
+                let reason = refused.into_reason()?;
                 self.journal()
-                    .refuse_locked(refused, session, call, transaction)
+                    .end_unpromised(Preparation::No { reason }, session, call, transaction)
                     .await
             }
         }
@@ -252,6 +258,11 @@ impl<R: Reservation> Reservations<R> {
             Failure::Lost(_) | Failure::Unavailable(_) => Ok(false),
             failure => Err(failure.into()),
         }
+    }
+
+    async fn cancel(&self, transaction: TransactionId) -> Result<(), ResourceError> {
+        let _permit = self.database.decision_queue().admit_decision(TIMEOUT).await?;
+        self.end(transaction, End::Cancel).await.map(drop)
     }
 
     /// Applies a decision. Idempotent. Returns false if there is no reservation.
@@ -388,7 +399,8 @@ impl<R: Reservation> ResourceManager for Reservations<R> {
             let error = "unknown redo format: written by another resource manager or a later version";
             return Err(ResourceError::promise_lost(error));
         }
-        let _confirming = self.priority.begin_confirm().await;
+        let _confirming = self.database.confirm_priority().begin_confirm().await;
+        let _permit = self.database.decision_queue().admit_decision(TIMEOUT).await?;
         let branches = self.database.branches();
         let is_confirmed = match branches.take_reserved(transaction) {
             Some(operation) => self.confirm(transaction, &operation).await?,
@@ -406,7 +418,7 @@ impl<R: Reservation> ResourceManager for Reservations<R> {
     async fn abort(&self, transaction: TransactionId, redo: Option<Bytes>) -> Result<(), ResourceError> {
         if self.database.names().shares_journal {
             return match redo.is_some_and(|redo| redo.is_empty()) {
-                true => self.end(transaction, End::Cancel).await.map(drop),
+                true => self.cancel(transaction).await,
                 false => self.journal().release(transaction).await,
             };
         }
@@ -419,7 +431,7 @@ impl<R: Reservation> ResourceManager for Reservations<R> {
             self.database.end_connection(connection).await?;
         }
         branches.expect_rollback(transaction);
-        self.end(transaction, End::Cancel).await?;
+        self.cancel(transaction).await?;
         branches.remove(transaction);
         Ok(())
     }

@@ -9,10 +9,11 @@ use mysql_async::Row;
 use mysql_async::prelude::{FromRow, FromValue};
 use tokio::time::{Instant, timeout, timeout_at};
 use unanimo_core::BUSY;
-use unanimo_participant::database::{EarlierRuns, HoldExpiry};
+use unanimo_participant::database::{DecisionQueue, EarlierRuns, HoldExpiry};
 use unanimo_participant::{Preparation, ResourceError, TransactionId};
 
 use super::branches::{Branches, Call};
+use super::confirm_priority::ConfirmPriority;
 use super::kill::end_connections;
 use crate::connections::connection::{ConnectionError, Target};
 use crate::connections::deadline::{TIMEOUT, statement_timed_out, try_with_timeout, unavailable};
@@ -49,6 +50,9 @@ pub(crate) struct Database {
     /// Connections for decisions. A pool shared with operations could deadlock: operations could occupy every connection while they wait
     /// for locks that only a decision releases.
     finishing: Pool,
+    /// Used only with reservations, like `confirm_priority`.
+    decision_queue: DecisionQueue,
+    confirm_priority: ConfirmPriority,
     /// Connections for holds. A separate pool, so that customers cannot starve transactions of connections.
     holds: Pool,
     operation_timeout: Duration,
@@ -95,6 +99,8 @@ impl Database {
             ),
             operations: pool(operations, options.connections),
             finishing: pool(finishing, options.finishing_connections),
+            decision_queue: DecisionQueue::new(options.finishing_connections),
+            confirm_priority: ConfirmPriority::default(),
             operation_timeout: options.operation_timeout.min(MAX_TIMEOUT),
             journal: Journal::default(),
             earlier_runs: EarlierRuns::default(),
@@ -121,6 +127,14 @@ impl Database {
 
     pub(crate) fn hold_expiry(&self) -> &HoldExpiry {
         &self.hold_expiry
+    }
+
+    pub(crate) fn decision_queue(&self) -> &DecisionQueue {
+        &self.decision_queue
+    }
+
+    pub(crate) fn confirm_priority(&self) -> &ConfirmPriority {
+        &self.confirm_priority
     }
 
     /// The deadline of an operation that starts now.
@@ -160,13 +174,14 @@ impl Database {
         let start = start.into();
         self.take_over().await?;
         loop {
-            // The deadline does not interrupt a login: the server blocks a host after `max_connect_errors` interrupted handshakes.
             let remaining = deadline.saturating_duration_since(Instant::now());
-            let lease = match self.operations.take(remaining).await {
-                Ok(lease) => lease,
-                Err(NoConnection::Busy) => return Ok(None),
-                Err(NoConnection::Failed(error)) => return Err(ResourceError::unavailable(error)),
+            let Some(permit) = self.operations.permit(remaining).await else {
+                return Ok(None);
             };
+            self.decision_queue.admit_reservation(deadline).await?;
+            // The deadline does not interrupt a login: the server blocks a host after `max_connect_errors` interrupted handshakes.
+            let leased = self.operations.lease(permit, remaining).await;
+            let lease = leased.map_err(unavailable)?;
             let is_new = lease.is_new;
             let call = self.branches.call(transaction, lease.id);
             let begun = timeout_at(deadline, Session::begin(lease, start)).await;

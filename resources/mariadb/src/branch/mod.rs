@@ -2,5 +2,6 @@
 
 pub(crate) mod branches;
 pub(crate) mod closing;
+mod confirm_priority;
 pub(crate) mod database;
 mod kill;

@@ -72,15 +72,27 @@ impl Pool {
 
     /// Waits at most `within` until fewer than `size` connections are in use, and returns an idle one or opens one.
     pub(crate) async fn take(&self, within: Duration) -> Result<Lease, NoConnection> {
+        let permit = self.permit(within).await.ok_or(NoConnection::Busy)?;
+        self.lease(permit, within).await.map_err(NoConnection::Failed)
+    }
+
+    /// Waits at most `within` until fewer than `size` connections are in use.
+    pub(crate) async fn permit(&self, within: Duration) -> Option<OwnedSemaphorePermit> {
         let acquired = timeout(within, Arc::clone(&self.permits).acquire_owned()).await;
-        let Ok(Ok(permit)) = acquired else {
-            return Err(NoConnection::Busy);
-        };
+        acquired.ok()?.ok()
+    }
+
+    /// Returns an idle connection or opens one.
+    pub(crate) async fn lease(
+        &self,
+        permit: OwnedSemaphorePermit,
+        probe_timeout: Duration,
+    ) -> Result<Lease, ConnectionError> {
         let probe = |mut idle: IdleConnection| async move {
             idle.connection.ping().await.ok()?;
             Some(idle)
         };
-        let idle = self.idle.take(within, |_| false, probe).await;
+        let idle = self.idle.take(probe_timeout, |_| false, probe).await;
         let is_new = idle.is_none();
         let has_begun = idle
             .as_ref()
@@ -89,8 +101,7 @@ impl Pool {
             Some((idle, _)) => idle.connection,
             None => {
                 // Boxed, because the future of a login is large, and every statement would copy it.
-                let connected = Box::pin(self.target.connect_named(&self.names, &self.settings)).await;
-                connected.map_err(NoConnection::Failed)?
+                Box::pin(self.target.connect_named(&self.names, &self.settings)).await?
             }
         };
         Ok(Lease {

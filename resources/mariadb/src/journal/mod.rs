@@ -25,6 +25,7 @@
 //! - **A suspended process** finds, when it resumes, that its generation has ended, or that the transaction has a row or is closed.
 
 mod heartbeat;
+mod sync_batcher;
 pub(crate) mod tables;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -35,12 +36,14 @@ use unanimo_participant::ResourceError;
 use unanimo_participant::shared_journal::SharedState;
 
 use heartbeat::HeartbeatConnection;
+use sync_batcher::SyncBatcher;
 
 /// This process's view of the journal.
 #[derive(Default)]
 pub(crate) struct Journal {
     heartbeat: tokio::sync::Mutex<Option<HeartbeatConnection>>,
     state: Mutex<State>,
+    syncs: SyncBatcher,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -62,6 +65,10 @@ pub(crate) struct LivenessLock {
 }
 
 impl Journal {
+    pub(crate) fn syncs(&self) -> &SyncBatcher {
+        &self.syncs
+    }
+
     /// The liveness lock. None if this process has lost it.
     pub(crate) fn liveness(&self) -> Option<LivenessLock> {
         self.state().liveness.clone()

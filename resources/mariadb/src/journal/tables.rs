@@ -191,17 +191,23 @@ pub(crate) fn promise_values(
     (&id, &id, request, record, operation, lock).into()
 }
 
-/// Allocates an auto-increment position above those of all earlier commits, and commits it. Returns 0 if the generation has ended.
+/// Allocates an auto-increment position above those of all earlier commits, and commits it. Returns no row if this process is fenced.
 ///
-/// With `innodb_autoinc_lock_mode = 2` the server allocates a position before it waits for the row, so a `replace` could overwrite the
-/// higher position of a concurrent sync. An extra `replace` therefore locks the row first. In the other modes a table lock orders the
-/// positions, and would deadlock with that row lock.
+/// Avoids `replace ... select`, which would hold the table's auto-increment lock while it waits for the row, and so block all promises.
+/// Without that lock the server allocates a position before it waits, so a `replace` could overwrite the higher position of a concurrent
+/// sync. An extra `replace` therefore locks the row first. With `innodb_autoinc_lock_mode = 0` every insert takes the table's lock, which
+/// orders the positions, and would deadlock with that row lock.
 pub(crate) fn sync(names: &Names, liveness: &LivenessLock) -> String {
-    let [lock, allocate] = ["and @@innodb_autoinc_lock_mode = 2", ""].map(|condition| {
-        let participant = current_participant(names, liveness, condition);
-        format!("replace into unanimo_promises (transaction, participant) select '', {participant}")
-    });
-    format!("{lock}; {allocate}; select if(row_count() > 0, last_insert_id(), 0); commit")
+    let participant = current_participant(names, liveness, "");
+    let allocate = format!(
+        "replace into unanimo_promises (transaction, participant) values ('', '{}')",
+        names.owner()
+    );
+    format!(
+        "if exists (select {participant}) then \
+         if @@innodb_autoinc_lock_mode > 0 then {allocate}; end if; {allocate}; commit; select last_insert_id(); \
+         else commit; end if"
+    )
 }
 
 /// Fencing check: selects the participant's name only if this process is alive in a confirmed generation. Locks the row, so that no other

@@ -105,9 +105,7 @@ impl<R: Reservation> Holds<R> {
         operation: &R::Operation,
         time: Duration,
     ) -> Result<Vote, ResourceError> {
-        let Reservations {
-            database, service, ..
-        } = &self.reservations;
+        let Reservations { database, service } = &self.reservations;
         let names = database.names();
         let (session, _) = database.begin_hold::<mysql_async::Row>(BEGIN).await?;
         let voted = kill_if_cancelled(database, &session, async {
@@ -163,7 +161,6 @@ impl<R: Reservation> Reservations<R> {
             let (database, service) = (Arc::downgrade(&self.database), Arc::clone(&self.service));
             let search = move |database| {
                 let reservations = Self {
-                    priority: Arc::default(),
                     database,
                     service: Arc::clone(&service),
                 };

@@ -18,7 +18,6 @@ use crate::branch::database::{BATCH, Database};
 use crate::connections::deadline::{
     TIMEOUT, statement_timed_out, try_with_timeout, unavailable, with_timeout,
 };
-use crate::connections::failure::Failure;
 use crate::connections::session::{Session, Start};
 use crate::journal::{LivenessLock, tables};
 
@@ -135,20 +134,9 @@ impl SharedJournal for ReservationJournal {
     }
 
     fn sync(&self) -> JournalFuture<'_, Witness> {
-        Box::pin(async move {
-            let liveness = self.database.journal().confirmed().ok_or_else(unregistered)?;
-            let before = self.database.journal().position();
-            let allocated: Vec<u64> = self
-                .database
-                .execute(&tables::sync(self.database.names(), &liveness))
-                .await?;
-            match allocated.first() {
-                Some(&position) if position > 0 => {
-                    self.database.journal().record_sync(&liveness, position, before)
-                }
-                _ => Err(self.record_lock_loss(&liveness)),
-            }
-        })
+        Box::pin(
+            async move { with_timeout(self.database.journal().syncs().run(self.store_position())).await? },
+        )
     }
 
     fn close_below(&self, below: TransactionId) -> JournalFuture<'_, ()> {
@@ -187,6 +175,20 @@ impl ReservationJournal {
         self.database.journal().record_lock_loss(liveness);
         self.database.close_idle_connections();
         unregistered()
+    }
+
+    /// Allocates a position, and commits it with a forced write.
+    async fn store_position(&self) -> Result<Witness, ResourceError> {
+        let liveness = self.database.journal().confirmed().ok_or_else(unregistered)?;
+        let before = self.database.journal().position();
+        let allocated: Vec<u64> = self
+            .database
+            .execute(&tables::sync(self.database.names(), &liveness))
+            .await?;
+        match allocated.first() {
+            Some(&position) => self.database.journal().record_sync(&liveness, position, before),
+            None => Err(self.record_lock_loss(&liveness)),
+        }
     }
 
     /// Opens the SQL transaction of an operation, and locks the branch for this process. None if all connections are in use. After a
@@ -278,21 +280,20 @@ impl ReservationJournal {
         }
     }
 
-    /// Rolls back a refused operation. If another process has promised the same transaction, its reservation may be the reason for the
-    /// refusal. Then the result is not a No, but an error that refers to the other process.
-    pub(super) async fn refuse_locked(
+    /// Rolls back an operation that votes No or ReadOnly. If another process has promised the same transaction, its reservation may be the
+    /// reason for the vote. Then the result is an error that refers to the other process.
+    pub(super) async fn end_unpromised(
         &self,
-        failure: Failure,
+        vote: Preparation,
         session: Session,
         call: Call,
         transaction: TransactionId,
     ) -> Result<Preparation, ResourceError> {
-        let reason = failure.into_reason()?;
         let is_promised = self.roll_back_and_find_promise(session, transaction).await?;
         call.finish(None);
         match is_promised {
             true => Err(ResourceError::elsewhere()),
-            false => Ok(Preparation::No { reason }),
+            false => Ok(vote),
         }
     }
 

@@ -1,8 +1,10 @@
 //! Reservations without a data folder: any process can apply the decision on another process's promise.
 
+use std::cell::Cell;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt as _;
 use futures::future::join_all;
 use local_processes::MariaDbServer;
 use mysql_async::prelude::Queryable as _;
@@ -14,8 +16,8 @@ use unanimo_participant::{Bytes, Preparation, ResourceError, ResourceManager as 
 
 use crate::crashes::start_unflushed;
 use crate::support::{
-    CANCEL, EXPECT_ONE_ROW, Script, Scripts, TIMEOUT, World, connect_with_retry, start_server, take_lamp,
-    transaction,
+    CANCEL, EXPECT_ONE_ROW, Script, Scripts, TIMEOUT, World, abort, commit, connect_with_retry, start_server,
+    take_lamp, transaction,
 };
 
 const REQUEST: RequestHash = RequestHash::from_bytes([7; 32]);
@@ -397,16 +399,20 @@ async fn xa_without_a_data_folder_is_refused_with_a_remedy() {
     );
 }
 
-/// Mode 1 is the default. Galera requires mode 2, in which no table lock orders the positions.
+/// Mode 1 is the default, and Galera requires mode 2. Only in mode 0 does a table lock order the positions.
 #[tokio::test(flavor = "multi_thread")]
 async fn concurrent_syncs_keep_the_highest_position() {
-    for mode in ["1", "2"] {
+    for mode in ["0", "1", "2"] {
         let server = start_server(&[("innodb_autoinc_lock_mode", mode)]);
         let world = World::at(&server.url(""), "interleaved").await;
-        let process = ReservingProcess::start(&world, "127.0.0.1:1").await;
+        // Separate processes, because the calls of one process share a sync.
+        let mut processes = Vec::new();
+        for port in 1..=8 {
+            processes.push(ReservingProcess::start(&world, &format!("127.0.0.1:{port}")).await);
+        }
         let mut highest = 0;
         for _ in 0..200 {
-            for synced in join_all((0..8).map(|_| process.journal.sync())).await {
+            for synced in join_all(processes.iter().map(|process| process.journal.sync())).await {
                 match synced {
                     Ok(witness) => highest = highest.max(witness.position.0),
                     // While the disk stalls, some calls exceed their lock timeout.
@@ -417,6 +423,81 @@ async fn concurrent_syncs_keep_the_highest_position() {
             assert!(highest <= stored, "mode {mode}: {highest}, {stored}");
         }
         assert!(highest > 0);
+    }
+}
+
+#[tokio::test]
+async fn concurrent_syncs_of_one_process_share_a_forced_write() {
+    let world = World::new("shared_syncs").await;
+    let process = ReservingProcess::start(&world, "127.0.0.1:1").await;
+    let syncs = (0..20).map(|_| process.journal.sync().map(Result::unwrap));
+    let synced = join_all(syncs).await;
+    assert!(synced[0] < synced[1], "{synced:?}");
+    assert_eq!(synced[1..], [synced[1]; 19]);
+}
+
+#[tokio::test]
+async fn a_waiting_sync_blocks_a_new_generation_but_no_promise() {
+    let world = World::new("waiting_sync").await;
+    let process = ReservingProcess::start(&world, "127.0.0.1:1").await;
+    process.journal.sync().await.unwrap();
+    let mut other_sync = world.connect().await;
+    let lock = "begin; select 1 from unanimo_promises where transaction = '' for update";
+    let read_committed = "set transaction isolation level read committed";
+    other_sync
+        .query_drop(format!("{read_committed}; {lock}"))
+        .await
+        .unwrap();
+    let is_waiting = "select count(*) from information_schema.processlist where db = 'waiting_sync' and info like 'replace %' and time_ms > 100";
+    // A stalled disk may outlast the sync's lock timeout, so the test retries.
+    for number in 1..=3 {
+        let mut sync = process.journal.sync();
+        tokio::select! {
+            _ = &mut sync => continue,
+            () = world.wait_until(is_waiting) => {}
+        }
+        assert!(matches!(process.promise(number).await, Promise::Yes(_)));
+        let begin_generation = "select 1 from unanimo_participants for update nowait";
+        let begun = world.connect().await.query_drop(begin_generation).await;
+        if world.rows::<i64>(is_waiting).await == [1] {
+            assert!(begun.unwrap_err().to_string().contains("1205"));
+            other_sync.query_drop("commit").await.unwrap();
+            sync.await.unwrap();
+            return;
+        }
+    }
+    panic!("the sync has blocked each promise");
+}
+
+#[tokio::test]
+async fn a_lookup_overtakes_a_backlog_of_decisions_and_a_reservation_waits_for_it() {
+    const BACKLOG: u64 = 12;
+    for (name, is_commit) in [("confirm_backlog", true), ("cancel_backlog", false)] {
+        let world = World::new(name).await;
+        let mut options = world.options();
+        options.finishing_connections = 1;
+        let process = ReservingProcess::start_with(options, "127.0.0.1:1").await;
+        for number in 0..BACKLOG {
+            assert!(matches!(process.promise(number).await, Promise::Yes(_)));
+        }
+        let applied = Cell::new(0);
+        let apply = async |number| {
+            match is_commit {
+                true => commit(&process.manager, number, Bytes::new()).await,
+                false => abort(&process.manager, number, Some(Bytes::new())).await,
+            }
+            applied.set(applied.get() + 1);
+        };
+        let mut backlog = join_all((0..BACKLOG).map(apply));
+        assert!(futures::poll!(&mut backlog).is_pending());
+        let lookup = process.find(99).map(|_| applied.get());
+        let reservation = process
+            .reserve(BACKLOG, Script::new(&[]).bytes())
+            .map(|_| applied.get());
+        let (_, before_lookup, before_reservation) = tokio::join!(backlog, lookup, reservation);
+        assert!(before_lookup <= 1, "{name}: {before_lookup}");
+        // One decision has the connection, and four may wait.
+        assert!(before_reservation >= BACKLOG - 5, "{name}: {before_reservation}");
     }
 }
 
@@ -466,4 +547,21 @@ async fn a_repeated_manual_abort_makes_the_first_one_durable() {
     server.restart().unwrap();
     let waiting = "select count(waiting_since) from unanimo_promises";
     assert_eq!(world.rows::<i64>(waiting).await, [0]);
+}
+
+#[tokio::test]
+async fn a_duplicate_of_a_promised_reservation_does_not_vote_read_only() {
+    let world = World::new("idempotent_reserve").await;
+    let first = ReservingProcess::start(&world, "127.0.0.1:1").await;
+    let second = ReservingProcess::start(&world, "127.0.0.1:2").await;
+    assert!(matches!(first.promise(1).await, Promise::Yes(_)));
+    let nothing_to_do = Script {
+        only_reads: true,
+        ..Script::default()
+    };
+    let vote = |number| second.manager.prepare(transaction(number), nothing_to_do.bytes());
+    let error = vote(1).await.unwrap_err().to_string();
+    assert!(error.contains("another process"), "{error}");
+    assert_eq!(vote(2).await.unwrap(), Preparation::ReadOnly);
+    assert_eq!(first.find(2).await, Lookup::Nothing);
 }

@@ -20,7 +20,7 @@ const MAX_DEFERRAL: Duration = Duration::from_millis(2);
 const CONFIRM_TIMEOUT: Duration = Duration::from_millis(100);
 
 #[derive(Default)]
-pub(super) struct ConfirmPriority {
+pub(crate) struct ConfirmPriority {
     /// Has a receiver for each running reserve.
     reserves: watch::Sender<()>,
     /// Held by the one confirm that yields, until it has ended.
@@ -30,14 +30,14 @@ pub(super) struct ConfirmPriority {
 }
 
 /// Drop guard of a running reserve.
-pub(super) struct RunningReserve {
+pub(crate) struct RunningReserve {
     running: watch::Receiver<()>,
     /// The number of yields before the reserve began. None if a confirm that had yielded was still running.
     earlier_yields: Option<u64>,
 }
 
 impl ConfirmPriority {
-    pub(super) fn begin_reserve(&self) -> RunningReserve {
+    pub(crate) fn begin_reserve(&self) -> RunningReserve {
         let yields = self.yields.load(Ordering::Relaxed);
         RunningReserve {
             running: self.reserves.subscribe(),
@@ -46,7 +46,7 @@ impl ConfirmPriority {
     }
 
     /// Returns when a confirm may run. The caller keeps the result until the confirm has ended.
-    pub(super) async fn begin_confirm(&self) -> Option<MutexGuard<'_, ()>> {
+    pub(crate) async fn begin_confirm(&self) -> Option<MutexGuard<'_, ()>> {
         if self.reserves.receiver_count() > 1 {
             return None;
         }
@@ -62,7 +62,7 @@ impl ConfirmPriority {
 
     /// Ends a refused reserve, and waits for a confirm that it may have overtaken. True if such a confirm has ended: the caller then
     /// retries, because the reserve may depend on it, as a withdrawal does on a deposit.
-    pub(super) async fn wait_for_overtaken(&self, refused: RunningReserve) -> bool {
+    pub(crate) async fn wait_for_overtaken(&self, refused: RunningReserve) -> bool {
         drop(refused.running);
         refused.earlier_yields != Some(self.yields.load(Ordering::Relaxed))
             && timeout(CONFIRM_TIMEOUT, self.yielding.lock()).await.is_ok()
