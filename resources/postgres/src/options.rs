@@ -33,7 +33,7 @@ pub struct PostgresOptions {
     pub connections: usize,
     /// Maximum connections for commits, aborts and recovery, which operations never use. The server's group commit combines the forced
     /// writes of several connections. A service with reservations has a second pool of this size, to confirm and cancel reservations.
-    /// Default 8.
+    /// While more than four decisions per connection are queued, new reservations wait. Default 8.
     pub finishing_connections: usize,
     /// Lock timeout of an operation's statements. When it expires, the vote is No, and a retry may succeed. Default 500 ms. The timeout
     /// should be short, because no database detects a deadlock between two services. The server applies it to each wait, and a statement on

@@ -3,6 +3,7 @@
 mod instance;
 mod journal_client;
 mod prepared_journal;
+mod prepared_watch;
 mod sessions;
 
 pub(crate) use instance::Database;

@@ -5,8 +5,10 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use tokio::time::{Instant, timeout, timeout_at};
+use unanimo_participant::database::DecisionQueue;
 use unanimo_participant::{ResourceError, TransactionId};
 
+use super::prepared_watch::PreparedWatch;
 use crate::branch::begin::SessionStart;
 use crate::branch::branches::{Branches, Call};
 use crate::branch::session::Session;
@@ -32,10 +34,13 @@ pub(crate) struct Sessions<D: Driver> {
     /// None with a shared journal.
     failover: Option<Arc<FailoverCheck<D>>>,
     operations: Pool<D>,
+    prepared_watch: PreparedWatch,
     early_records: EarlyRecords,
     /// Connections that confirm and cancel reservations. Sharing the operations' pool could deadlock: all operations may wait for rows that
     /// only a decision releases.
     decisions: Pool<D>,
+    /// Empty with prepared transactions.
+    decision_queue: DecisionQueue,
     /// Connections for holds. A separate pool, so that customers' holds cannot take all connections away from transactions.
     holds: Pool<D>,
     /// Settings of the connections for operations.
@@ -64,8 +69,10 @@ impl<D: Driver> Sessions<D> {
             branches: Arc::clone(branches),
             failover,
             decisions: operations.sibling(options.finishing_connections),
+            decision_queue: DecisionQueue::new(options.finishing_connections),
             holds: operations.sibling(options.connections),
             operations,
+            prepared_watch: PreparedWatch::default(),
             early_records,
             settings: SessionSettings {
                 lock_timeout: options.lock_timeout,
@@ -114,14 +121,28 @@ impl<D: Driver> Sessions<D> {
         &self.decisions
     }
 
+    pub(crate) fn decision_queue(&self) -> &DecisionQueue {
+        &self.decision_queue
+    }
+
     /// Takes a connection for an operation. None if the pool is exhausted.
     async fn take_connection(
         &self,
+        transaction: TransactionId,
         deadline: Instant,
     ) -> Result<Option<Lease<D::Connection>>, ResourceError> {
-        let Some(permit) = self.operations.permit(deadline).await else {
+        // Both are cancel-safe.
+        let permit = tokio::select! {
+            biased;
+            permit = self.operations.permit(deadline) => permit,
+            () = self.prepared_watch.until_prepared(&self.server, transaction), if self.shares_journal() => {
+                return Err(ResourceError::elsewhere());
+            }
+        };
+        let Some(permit) = permit else {
             return Ok(None);
         };
+        self.decision_queue.admit_reservation(deadline).await?;
         // Probing idle connections gets half of the timeout, so that a dead connection leaves time to open a new one.
         let leasing = self.operations.lease(permit, self.operation_timeout / 2);
         let leased = timeout_at(deadline, leasing).await;
@@ -142,7 +163,7 @@ impl<D: Driver> Sessions<D> {
     ) -> Result<Option<(Session<D>, Call<'_, D>)>, ResourceError> {
         let mut announcement = self.early_records.take_announcement(transaction);
         loop {
-            let Some(mut lease) = self.take_connection(deadline).await? else {
+            let Some(mut lease) = self.take_connection(transaction, deadline).await? else {
                 return Ok(None);
             };
             let was_idle = lease.was_idle;

@@ -254,10 +254,14 @@ pub(crate) static HAND_OVER_LOCK: Statement = Statement {
 
 /// Reads the state of a transaction. Looks for a prepared transaction first, so that the later queries see its effects if it has already
 /// ended.
+///
+/// Reads `pg_locks` only if the branch is locked, because that view copies all locks of the server. The probe holds a shared lock until
+/// the lookup ends; meanwhile a Prepare of that branch retries, and a join is refused as busy.
 pub(crate) fn find(names: &Names, transaction: TransactionId) -> String {
     let participant = literal(&names.owner());
     let key = names.lock_key(transaction);
     let (high, low) = ((key >> 32) as u32, key as u32);
+    let key = key.cast_signed();
     // Runs a second time after the query for the lock's holder. That query finds only sessions, so it misses a transaction that has been
     // prepared in the meantime.
     let is_prepared = select_prepared(names, transaction);
@@ -265,7 +269,8 @@ pub(crate) fn find(names: &Names, transaction: TransactionId) -> String {
     marks::reading(&format!(
         "set transaction isolation level read committed; {is_prepared}; \
          select 'held', pid, application_name from pg_locks join pg_stat_activity using (pid) \
-         where locktype = 'advisory' and classid = '{high}'::oid and objid = '{low}'::oid and objsubid = 1 and granted \
+         where not (select pg_try_advisory_xact_lock_shared('{key}')) and mode = 'ExclusiveLock' \
+         and locktype = 'advisory' and classid = '{high}'::oid and objid = '{low}'::oid and objsubid = 1 and granted \
          and database = (select oid from pg_database where datname = current_database()); {is_prepared}; {promise}; \
          select 'mark', request from unanimo_marks where participant = {participant} and transaction = '{transaction}'; {journal}"
     ))

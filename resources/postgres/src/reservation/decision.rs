@@ -57,7 +57,9 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
     /// Applies a decision. Idempotent. Returns false if there is no reservation.
     pub(super) async fn end(&self, transaction: TransactionId, end: End) -> Result<bool, ResourceError> {
         let names = &self.database.server().names;
-        let mut session = self.database.sessions().begin_decision(transaction).await?;
+        let sessions = self.database.sessions();
+        let _permit = sessions.decision_queue().admit_decision(TIMEOUT).await?;
+        let mut session = sessions.begin_decision(transaction).await?;
         let locked = run(&mut session, &table::lock(names, transaction)).await?;
         let (is_applied, operation, xid) = match locked.as_slice() {
             [is_applied, operation, xid] => (is_applied == "t", operation, xid),

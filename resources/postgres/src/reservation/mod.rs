@@ -102,6 +102,8 @@ pub trait Reservation<C = Sql>: Send + Sync + 'static {
 
     /// Applies the operation's visible effects.
     ///
+    /// If the process freezes or is cut off meanwhile, the server keeps the method's row locks for 30 s.
+    ///
     /// # Errors
     ///
     /// The method is retried until it succeeds, because the transaction is committed. It must not end its SQL transaction; if it does, the
@@ -201,7 +203,7 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
                 Ok(()) => {
                     call.finish(None);
                     session.end();
-                    return Ok(Preparation::ReadOnly);
+                    return self.unless_promised(transaction, Preparation::ReadOnly).await;
                 }
                 Err(failure) => failure,
             },
@@ -209,11 +211,20 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
             Err(error) => session.failure(error),
         };
         let refusal = refuse(refused, session, call).await?;
-        // If another process has promised the same transaction, its reservation may be the reason for the refusal.
+        self.unless_promised(transaction, refusal).await
+    }
+
+    /// Returns a No or ReadOnly, unless another process has promised the same transaction: its reservation may be the reason for the vote.
+    async fn unless_promised(
+        &self,
+        transaction: TransactionId,
+        vote: Preparation,
+    ) -> Result<Preparation, ResourceError> {
+        let database = &self.database;
         if database.shares_journal() && table::has_reserved(database.server(), transaction).await? {
             return Err(ResourceError::elsewhere());
         }
-        Ok(refusal)
+        Ok(vote)
     }
 
     fn read(operation: &[u8]) -> Result<Request<R::Operation>, BoxError> {

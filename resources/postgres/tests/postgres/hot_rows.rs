@@ -152,3 +152,25 @@ async fn reservations_hold_no_row_locks_in_doubt() {
         .expect("no deadlock");
     assert_eq!(world.lamps().await, (0, 20));
 }
+
+#[tokio::test]
+async fn a_reservation_waits_for_a_backlog_of_decisions() {
+    const BACKLOG: u64 = 20;
+    let world = World::with_stock("decision_backlog").await;
+    let mut options = world.options();
+    (options.connections, options.finishing_connections) = (1, 1);
+    let manager = world.reserving_with(options).await;
+    let promises = join_all((0..BACKLOG).map(|number| yes(&manager, number, take_lamp()))).await;
+    let promises = promises.into_iter().zip(0..);
+    let mut backlog = join_all(promises.map(|(redo, number)| commit(&manager, number, redo)));
+    assert!(futures::poll!(&mut backlog).is_pending());
+    let count_sold = "insert into stock select 'sold before', count(*) from sold";
+    tokio::join!(
+        backlog,
+        yes(&manager, BACKLOG, Plan::new([&[count_sold], &[], &[]]).bytes())
+    );
+    let counted = "select free from stock where item = 'sold before'";
+    let sold: i32 = world.client.query_one(counted, &[]).await.unwrap().get(0);
+    // One decision has the connection, and four may wait.
+    assert!(sold >= 15, "{sold}");
+}

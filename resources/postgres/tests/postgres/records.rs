@@ -1,10 +1,11 @@
 //! Records of promises in the database.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt as _;
-use futures::future::join_all;
+use futures::future::{join, join_all};
 use local_processes::PostgresServer;
 use tokio::time::{Instant, sleep};
 use unanimo_core::RequestHash;
@@ -268,4 +269,57 @@ async fn retries_add_no_sessions_while_a_synchronous_standby_is_down() {
     standby.remove().await;
     world.wait_until(&none).await;
     journal.sync().await.unwrap();
+}
+
+#[tokio::test]
+async fn a_repeated_prepare_of_a_promise_needs_no_connection_for_operations() {
+    let world = World::new("queued_duplicate").await;
+    let mut options = world.options();
+    (options.shares_journal, options.connections) = (true, 1);
+    let promising = world.start_with(options.clone()).await;
+    let exhausted = world.start_with(options).await;
+    let journal = journal_of(&promising).await;
+    promising.prepare(transaction(1), take_seat(1)).await.unwrap();
+    exhausted.prepare(transaction(2), take_seat(2)).await.unwrap();
+    let mut queued = pin!(exhausted.prepare(transaction(3), take_seat(3)));
+    let duplicate = exhausted.prepare(transaction(1), take_seat(1));
+    let promise = journal.promise(transaction(1), RequestHash::NONE, "record".into());
+    let (duplicate, promise) = tokio::select! {
+        vote = &mut queued => panic!("an unpromised operation has left the queue: {vote:?}"),
+        both = join(duplicate, promise) => both,
+    };
+    assert!(matches!(promise, Ok(Promise::Yes(_))), "{promise:?}");
+    let error = duplicate.unwrap_err().to_string();
+    assert!(error.contains("another process"), "{error}");
+    exhausted.abort(transaction(2), None).await.unwrap();
+    assert!(matches!(queued.await, Ok(Preparation::Yes { .. })));
+    exhausted.abort(transaction(1), Some(Bytes::new())).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_lookup_reads_the_servers_locks_only_for_a_locked_branch() {
+    let world = World::new("lock_probe").await;
+    let count_reads = "create sequence reads;
+        create function read_locks() returns setof pg_catalog.pg_locks language sql
+        as $$ select nextval('reads'); select * from pg_catalog.pg_locks $$;
+        create view lock_probe.pg_locks as select * from read_locks()";
+    world.client.batch_execute(count_reads).await.unwrap();
+    let mut options = world.options();
+    // With this search path the view hides that of the catalog.
+    options.url = options.url.replace("lock_probe", "lock_probe,pg_catalog");
+    options.shares_journal = true;
+    let service = world.start_with(options).await;
+    let journal = journal_of(&service).await;
+    let is_read = async || {
+        let row = world.client.query_one("select is_called from reads", &[]).await;
+        row.unwrap().get::<_, bool>(0)
+    };
+    assert_eq!(journal.find(transaction(1)).await.unwrap(), Lookup::Nothing);
+    assert!(!is_read().await);
+    journal.lock(transaction(1)).await.unwrap();
+    assert_eq!(
+        journal.find(transaction(1)).await.unwrap(),
+        Lookup::Held { by: None }
+    );
+    assert!(is_read().await);
 }

@@ -175,3 +175,19 @@ async fn an_abort_leaves_the_record_of_a_reservation_that_is_being_committed() {
         Lookup::Closed { below }
     );
 }
+
+#[tokio::test]
+async fn a_duplicate_of_a_promised_reservation_does_not_vote_read_only() {
+    let world = World::with_stock("idempotent_reserve").await;
+    let (first, journal) = start_process(world.options(), "127.0.0.1:1").await;
+    let (second, _) = start_process(world.options(), "127.0.0.1:2").await;
+    reserve(&first, 1, take_sofa()).await;
+    let promise = journal.promise(transaction(1), RequestHash::NONE, "record".into());
+    assert!(matches!(promise.await.unwrap(), Promise::Yes(_)));
+    let mut nothing_to_do = Plan::new([&[]; 3]);
+    nothing_to_do.only_reads = true;
+    let vote = |number| second.prepare(transaction(number), nothing_to_do.bytes());
+    let error = vote(1).await.unwrap_err().to_string();
+    assert!(error.contains("another process"), "{error}");
+    assert_eq!(vote(2).await.unwrap(), Preparation::ReadOnly);
+}
