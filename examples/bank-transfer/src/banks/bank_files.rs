@@ -18,6 +18,8 @@ pub(crate) const PARTICIPANT: &str = "participant";
 pub(crate) const PROMISES: &str = "promises";
 /// The log of aborts of unpromised work, which exists beside [`PROMISES`].
 pub(crate) const RELEASES: &str = "releases";
+/// The log of No votes, which exists beside [`PROMISES`].
+pub(crate) const REFUSALS: &str = "refusals";
 /// The file of received decisions within a bank's folder.
 pub(crate) const DECISIONS: &str = "decisions";
 
@@ -30,6 +32,8 @@ pub struct BankFiles {
     pub decided_at: BTreeMap<TransactionId, Timestamp>,
     /// The time at which a bank without a data folder first rolled back unpromised work of each transaction.
     pub released_at: BTreeMap<TransactionId, Timestamp>,
+    /// The time at which a bank without a data folder first refused each transaction.
+    pub refused_at: BTreeMap<TransactionId, Timestamp>,
 }
 
 /// A bank's files cannot be used as evidence.
@@ -66,20 +70,20 @@ impl BankFiles {
             true => read(promises)?,
             false => read_promises(&folder.join(PARTICIPANT).join("journal"))?,
         };
-        let releases = folder.join(RELEASES);
-        let released_at = match releases.exists() {
-            true => read(releases)?,
-            false => BTreeMap::new(),
+        let read_optional = |path: PathBuf| match path.exists() {
+            true => read(path),
+            false => Ok(BTreeMap::new()),
         };
         Ok(Self {
             promised,
             decided_at,
-            released_at,
+            released_at: read_optional(folder.join(RELEASES))?,
+            refused_at: read_optional(folder.join(REFUSALS))?,
         })
     }
 
-    /// The branches that this bank promised before any bank received their decision. Later promises are left out, because one process of a
-    /// bank may promise a branch after another process of that bank has refused it.
+    /// The branches that this bank promised before it refused them, and before any bank received their decision. Later promises are left
+    /// out, because one process of a bank may promise a branch after another process of that bank has refused it.
     pub(crate) fn before_decisions<'a>(
         &self,
         banks: impl Iterator<Item = &'a Self> + Clone,
@@ -88,7 +92,8 @@ impl BankFiles {
             // If an Abort overtakes the promise, the bank logs the Abort as a release.
             let logs = banks
                 .clone()
-                .flat_map(|bank| [&bank.decided_at, &bank.released_at]);
+                .flat_map(|bank| [&bank.decided_at, &bank.released_at])
+                .chain([&self.refused_at]);
             let mut decisions = logs.filter_map(|log| log.get(transaction));
             decisions.any(|decided_at| decided_at <= at)
         };
@@ -110,6 +115,7 @@ impl BankFiles {
         add(&mut self.promised, other.promised);
         add(&mut self.decided_at, other.decided_at);
         add(&mut self.released_at, other.released_at);
+        add(&mut self.refused_at, other.refused_at);
     }
 }
 
@@ -224,5 +230,19 @@ mod tests {
             error.starts_with("cannot read ") && error.contains(DECISIONS),
             "{error}"
         );
+    }
+
+    #[test]
+    fn a_refusal_discounts_only_a_later_promise_of_the_same_bank() {
+        let at = |time| BTreeMap::from([(tx(1), Timestamp::from_unix_ms(time))]);
+        for (promised_at, counted) in [(1, 1), (3, 0)] {
+            let [mut refusing, mut other] = <[BankFiles; 2]>::default();
+            (refusing.promised, refusing.refused_at, other.promised) = (at(promised_at), at(2), at(4));
+            let banks = [refusing, other];
+            let counts = banks
+                .each_ref()
+                .map(|bank| bank.before_decisions(banks.iter()).len());
+            assert_eq!(counts, [counted, 1]);
+        }
     }
 }

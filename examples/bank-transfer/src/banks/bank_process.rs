@@ -13,7 +13,7 @@ use unanimo_postgres::ConnectError;
 use unanimo_proto::transport::{Keepalive, MAX_MESSAGE_BYTES};
 use unanimo_table::{Checkpointer, SledOptions, SledTable, Table, TableError};
 
-use super::bank_files::{DECISIONS, PARTICIPANT, PROMISES, RELEASES};
+use super::bank_files::{DECISIONS, PARTICIPANT, PROMISES, REFUSALS, RELEASES};
 use super::mariadb_bank::MariaDbBank;
 use super::postgres_bank::{IN_FLIGHT, PostgresBank};
 use crate::wire::bank_server::BankServer;
@@ -158,7 +158,11 @@ async fn run_with(
     let decisions = DecisionLog::new(resource_manager, &config.data.join(DECISIONS));
     let decisions = decisions.and_then(|decisions| match options.has_folder() {
         true => Ok(decisions),
-        false => decisions.with_shared_journal(&config.data.join(PROMISES), &config.data.join(RELEASES)),
+        false => decisions.with_shared_journal(
+            &config.data.join(PROMISES),
+            &config.data.join(RELEASES),
+            &config.data.join(REFUSALS),
+        ),
     });
     let resource_manager = decisions.map_err(|source| config.unusable(source))?;
     // `Participant::start` returns once the holds of all prepared transactions are restored.

@@ -29,6 +29,7 @@ struct SharedJournalLogs {
     promises: Arc<EventLog>,
     /// Aborts of unpromised work. They do not count as decisions, because another process may have promised the same branch.
     releases: EventLog,
+    refusals: Arc<EventLog>,
 }
 
 impl<R> DecisionLog<R> {
@@ -41,11 +42,17 @@ impl<R> DecisionLog<R> {
         })
     }
 
-    /// Also records promises and aborts of unpromised work, in these files.
-    pub(crate) fn with_shared_journal(self, promises: &Path, releases: &Path) -> io::Result<Self> {
+    /// Also records promises, aborts of unpromised work, and No votes, in these files.
+    pub(crate) fn with_shared_journal(
+        self,
+        promises: &Path,
+        releases: &Path,
+        refusals: &Path,
+    ) -> io::Result<Self> {
         let shared = Some(SharedJournalLogs {
             promises: Arc::new(EventLog::open(promises)?),
             releases: EventLog::open(releases)?,
+            refusals: Arc::new(EventLog::open(refusals)?),
         });
         Ok(Self { shared, ..self })
     }
@@ -69,7 +76,11 @@ impl<R: ResourceManager> ResourceManager for DecisionLog<R> {
         transaction: TransactionId,
         operation: Bytes,
     ) -> Result<Preparation, ResourceError> {
-        self.inner.prepare(transaction, operation).await
+        let prepared = self.inner.prepare(transaction, operation).await?;
+        if let (Preparation::No { .. }, Some(shared)) = (&prepared, &self.shared) {
+            Self::record(&shared.refusals, transaction);
+        }
+        Ok(prepared)
     }
 
     async fn extend(
@@ -127,8 +138,10 @@ impl<R: ResourceManager> ResourceManager for DecisionLog<R> {
 
     fn shared_journal(&self) -> Option<Arc<dyn SharedJournal>> {
         let inner = self.inner.shared_journal()?;
-        let promises = Arc::clone(&self.shared.as_ref()?.promises);
-        Some(Arc::new(PromiseLog { inner, promises }))
+        let SharedJournalLogs {
+            promises, refusals, ..
+        } = self.shared.as_ref()?;
+        Some(Arc::new(PromiseLog::new(inner, promises, refusals)))
     }
 }
 
@@ -153,7 +166,13 @@ pub(crate) fn read(file: &Path) -> io::Result<BTreeMap<TransactionId, Timestamp>
 mod tests {
     use std::fs;
 
+    use unanimo_core::RequestHash;
+    use unanimo_participant::ParticipantOptions;
+
     use super::*;
+    use crate::BankName;
+    use crate::banks::mariadb_bank::MariaDbBank;
+    use crate::database::{Database, Product};
 
     #[test]
     fn the_first_line_of_a_transaction_counts() {
@@ -191,15 +210,44 @@ mod tests {
     #[tokio::test]
     async fn releasing_unpromised_work_is_no_decision_with_a_shared_journal() {
         let folder = tempfile::tempdir().unwrap();
-        let [decisions, promises, releases] =
-            ["decisions", "promises", "releases"].map(|name| folder.path().join(name));
+        let [decisions, promises, releases, refusals] =
+            ["decisions", "promises", "releases", "refusals"].map(|name| folder.path().join(name));
         let [released, aborted] = [1, 2].map(|at| TransactionId::new(Timestamp::from_unix_ms(at), 0));
         let log = DecisionLog::new(NullManager, &decisions).unwrap();
-        let log = log.with_shared_journal(&promises, &releases).unwrap();
+        let log = log.with_shared_journal(&promises, &releases, &refusals).unwrap();
         log.abort(released, Some(Bytes::from("redo"))).await.unwrap();
         log.abort(aborted, Some(Bytes::new())).await.unwrap();
         let recorded = [decisions, releases].map(|file| Vec::from_iter(read(&file).unwrap().into_keys()));
         assert_eq!(recorded, [[aborted], [released]]);
+    }
+
+    #[tokio::test]
+    async fn a_no_and_a_lookup_without_an_operation_count_as_refusals() {
+        let folder = tempfile::tempdir().unwrap();
+        let [decisions, promises, releases, refusals] =
+            ["decisions", "promises", "releases", "refusals"].map(|name| folder.path().join(name));
+        let started = Database::start(BankName::South, Product::MariaDb, folder.path());
+        let database = started.await.unwrap();
+        let (cluster, name) = ("test".parse().unwrap(), BankName::South.participant());
+        let options = ParticipantOptions::without_folder(cluster, name, "127.0.0.1:9", ["127.0.0.1:9"]);
+        let bank = MariaDbBank::connect(database.url(), &options).await.unwrap();
+        let log = DecisionLog::new(bank, &decisions).unwrap();
+        let log = log.with_shared_journal(&promises, &releases, &refusals).unwrap();
+        let journal = log.shared_journal().unwrap();
+        let state = journal.heartbeat("127.0.0.1:9").await.unwrap();
+        journal.confirm(state.witness.generation, None).await.unwrap();
+
+        let [refused, unknown, retried] =
+            [1, 2, 3].map(|at| TransactionId::new(Timestamp::from_unix_ms(at), 0));
+        log.prepare(refused, Bytes::from("malformed")).await.unwrap();
+        journal.announce(retried, RequestHash::NONE, &Bytes::new);
+        for transaction in [unknown, retried] {
+            journal.find(transaction).await.unwrap();
+        }
+        assert_eq!(
+            Vec::from_iter(read(&refusals).unwrap().into_keys()),
+            [refused, unknown]
+        );
     }
 
     #[tokio::test]

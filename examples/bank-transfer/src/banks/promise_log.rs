@@ -1,19 +1,48 @@
-//! Records the promises of a bank whose journal is in its database, because that journal deletes old promises.
+//! Records the votes of a bank whose journal is in its database, because that journal deletes old promises.
 
-use std::sync::Arc;
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use local_processes::EventLog;
 use unanimo_core::table::{ClusterIdentity, Witness};
-use unanimo_core::{Generation, RequestHash, TransactionId};
+use unanimo_core::{Generation, RequestHash, Timestamp, TransactionId};
 use unanimo_participant::shared_journal::{JournalFuture, Lookup, Promise, SharedJournal, SharedState};
 use unanimo_proto::transport::{Clock as _, SystemClock};
 
 /// Decorator that records each promise in the format of the [decision log](crate::DecisionLog), with the time just before the journal
 /// recorded the promise.
 pub(crate) struct PromiseLog {
-    pub(crate) inner: Arc<dyn SharedJournal>,
-    pub(crate) promises: Arc<EventLog>,
+    inner: Arc<dyn SharedJournal>,
+    promises: Arc<EventLog>,
+    refusals: Arc<EventLog>,
+    /// The transactions whose operation this process has received.
+    announced: Mutex<BTreeSet<TransactionId>>,
+}
+
+impl PromiseLog {
+    pub(super) fn new(
+        inner: Arc<dyn SharedJournal>,
+        promises: &Arc<EventLog>,
+        refusals: &Arc<EventLog>,
+    ) -> Self {
+        Self {
+            inner,
+            promises: Arc::clone(promises),
+            refusals: Arc::clone(refusals),
+            announced: Mutex::default(),
+        }
+    }
+
+    fn announced(&self) -> MutexGuard<'_, BTreeSet<TransactionId>> {
+        self.announced.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn append(log: &EventLog, at: Timestamp, transaction: TransactionId) {
+    if let Err(error) = log.append(&format!("{} {transaction}", at.unix_ms())) {
+        tracing::error!(%transaction, %error, "cannot record the time of the vote");
+    }
 }
 
 #[warn(
@@ -28,13 +57,10 @@ impl SharedJournal for PromiseLog {
         record: Bytes,
     ) -> JournalFuture<'_, Promise> {
         Box::pin(async move {
-            let before = SystemClock.now().unix_ms();
+            let before = SystemClock.now();
             let promise = self.inner.promise(transaction, request, record).await?;
             if matches!(promise, Promise::Yes(_)) {
-                let line = format!("{before} {transaction}");
-                if let Err(error) = self.promises.append(&line) {
-                    tracing::error!(%transaction, %error, "cannot record the time of the promise");
-                }
+                append(&self.promises, before, transaction);
             }
             Ok(promise)
         })
@@ -49,6 +75,7 @@ impl SharedJournal for PromiseLog {
     }
 
     fn announce(&self, transaction: TransactionId, request: RequestHash, record: &dyn Fn() -> Bytes) {
+        self.announced().insert(transaction);
         self.inner.announce(transaction, request, record);
     }
 
@@ -57,7 +84,14 @@ impl SharedJournal for PromiseLog {
     }
 
     fn find(&self, transaction: TransactionId) -> JournalFuture<'_, Lookup> {
-        self.inner.find(transaction)
+        Box::pin(async move {
+            let found = self.inner.find(transaction).await?;
+            // Without the operation and without a promise, this process can only vote No.
+            if found == Lookup::Nothing && !self.announced().contains(&transaction) {
+                append(&self.refusals, SystemClock.now(), transaction);
+            }
+            Ok(found)
+        })
     }
 
     fn lock(&self, transaction: TransactionId) -> JournalFuture<'_, ()> {
