@@ -1,8 +1,10 @@
 //! Branches of a participant with a shared journal. Another process may have promised or committed such a branch, or may be working on it.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use tokio::time::{Instant, timeout_at};
+use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::task::TaskTracker;
 use unanimo_core::participant::{Backoff, shared_commit_witness};
 use unanimo_core::table::Witness;
@@ -21,6 +23,13 @@ use crate::resource_manager::{
 };
 use crate::storage::Store;
 
+/// Maximum concurrent lookups for messages.
+const MAX_LOOKUPS: usize = 32;
+
+/// Load shedding: maximum wait of a message for its lookup to start. Well below the coordinator's call timeout, because in a longer queue
+/// every answer would come too late, and the retries would keep the queue full.
+const LOOKUP_QUEUE_TIMEOUT: Duration = Duration::from_secs(2);
+
 /// The branches of a participant whose processes share a journal.
 pub(crate) struct SharedBranches {
     branches: Arc<Branches>,
@@ -32,6 +41,7 @@ pub(crate) struct SharedBranches {
     participant: ParticipantId,
     lifecycle: Arc<Lifecycle>,
     tasks: TaskTracker,
+    lookups: Semaphore,
 }
 
 /// What became of the local entry of a branch after a read of the shared journal.
@@ -66,6 +76,7 @@ impl SharedBranches {
             participant: dependencies.options.name.clone(),
             lifecycle: Arc::clone(&dependencies.lifecycle),
             tasks: dependencies.tasks.clone(),
+            lookups: Semaphore::new(MAX_LOOKUPS),
         })
     }
 
@@ -124,13 +135,15 @@ impl SharedBranches {
         let (this, span) = (Arc::clone(self), Span::current());
         spawn_tracked(&self.lifecycle, &self.tasks, async move {
             let until = requester.waits_until().unwrap_or_else(Instant::now);
+            let asking = async {
+                let permit = this.admit_lookup().await?;
+                Ok(this.ask_journal_or_peer(transaction, &input, permit).await)
+            };
             // Both are cancel-safe; the caller retries.
             let asked = tokio::select! {
                 biased;
                 reason = this.lifecycle.stopped() => Err(Refusal::Stopped(reason)),
-                asked = timeout_at(until, this.ask_journal_or_peer(transaction, &input)) => {
-                    asked.map_err(|_| Refusal::StillPending)
-                }
+                asked = timeout_at(until, asking) => asked.unwrap_or(Err(Refusal::StillPending)),
             };
             match asked {
                 Ok(Some(AnswerSource::Peer(PeerAnswer::Voted(vote)))) => {
@@ -161,18 +174,30 @@ impl SharedBranches {
         });
     }
 
-    /// Finds the source of the answer to an input. None if the participant stops.
+    async fn admit_lookup(&self) -> Result<SemaphorePermit<'_>, Refusal> {
+        let acquired = timeout(LOOKUP_QUEUE_TIMEOUT, self.lookups.acquire()).await;
+        acquired.ok().and_then(Result::ok).ok_or(Refusal::Overloaded {
+            what: "lookups in the shared journal are running",
+            limit: MAX_LOOKUPS,
+        })
+    }
+
+    /// Finds the source of the answer to an input. Releases the permit before it waits for an operation, which may itself wait for the
+    /// decision in a queued message. None if the participant stops.
     async fn ask_journal_or_peer(
         &self,
         transaction: TransactionId,
         input: &BranchInput,
+        permit: SemaphorePermit<'_>,
     ) -> Option<AnswerSource> {
+        let mut permit = Some(permit);
         let shared = &*self.shared;
         let mut backoff = Backoff::new(POLL_INTERVAL, MAX_POLL_BACKOFF);
         loop {
             let generation = shared.generation();
             match self.calls.find(shared, transaction).await? {
                 JournaledBranch::Held { by } => {
+                    permit.take();
                     let is_own = by.is_none();
                     let peer_answer = match by {
                         Some(address) => shared.peers.forward(&address, transaction, input).await,
@@ -224,6 +249,7 @@ impl SharedBranches {
                     if self.adopt(transaction, promise, witness) != Replacement::Unresolved {
                         return Some(AnswerSource::LocalBranch);
                     }
+                    permit.take();
                     // The branch can take over the promise once this process's call to the resource manager has returned.
                     self.supervisor.wait(backoff.next_delay()).await?;
                 }

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use futures::future::{select_all, try_join_all};
 use tokio::net::TcpListener;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
@@ -197,7 +198,7 @@ impl SharedJournal for Journal {
 }
 
 impl ResourceManager for Journal {
-    /// Answers ReadOnly to `read`, No to `no`, a transient No to `busy` even if another process has promised, and Yes to any other operation.
+    /// Answers ReadOnly to `read`, No to `no`, a transient No to `busy` even if a peer has promised, and Yes to any other operation.
     async fn prepare(
         &self,
         transaction: TransactionId,
@@ -1023,4 +1024,42 @@ async fn an_unreadable_promise_does_not_flood_the_log() {
     }
     let logged = log.count("cannot read a promise");
     assert!((1..=60).contains(&logged), "{logged}");
+}
+
+#[tokio::test]
+async fn messages_that_queue_too_long_for_a_lookup_are_refused() {
+    let coordinator = FakeCoordinator::start();
+    let journal = Journal::new();
+    let (_participant, peer) = start(&coordinator, journal.clone()).await;
+    let transactions = (1..=33).map(transaction);
+    let request = commit_hash();
+    let committed = transactions.clone().map(|id| (id, Lookup::Committed { request }));
+    journal.promises.lock().unwrap().extend(committed);
+    let stall = journal.disk.lock().await;
+    let (refused, _, admitted) = select_all(transactions.map(|id| Box::pin(peer.commit(id)))).await;
+    assert_eq!(reason(&refused.unwrap_err()), Some(ErrorReason::Overloaded));
+    assert_eq!(journal.lookups.load(Ordering::Relaxed), 32);
+    drop(stall);
+    try_join_all(admitted).await.unwrap();
+}
+
+#[tokio::test]
+async fn messages_that_wait_for_a_holder_do_not_block_other_lookups() {
+    let coordinator = FakeCoordinator::start();
+    let journal = Journal::new();
+    let (_participant, peer) = start(&coordinator, journal.clone()).await;
+    let transactions = (1..=32).map(transaction);
+    let held = transactions.clone().map(|id| (id, Lookup::Held { by: None }));
+    journal.promises.lock().unwrap().extend(held);
+    let other = async {
+        eventually("all are looked up", || {
+            journal.lookups.load(Ordering::Relaxed) >= 32
+        })
+        .await;
+        peer.abort(transaction(33)).await
+    };
+    tokio::select! {
+        ended = try_join_all(transactions.map(|id| peer.abort(id))) => panic!("{ended:?}"),
+        aborted = other => aborted.unwrap(),
+    }
 }
