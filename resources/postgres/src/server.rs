@@ -73,6 +73,11 @@ impl Server {
         }
     }
 
+    /// The size of the pool for decisions and lookups.
+    pub(crate) fn connections(&self) -> usize {
+        self.pool.size
+    }
+
     /// Opens the connection for records in advance, because operations may take the server's last free connections.
     pub(crate) async fn connect_for_records(&self) -> Result<(), ConnectionError> {
         self.for_records.open().await

@@ -175,7 +175,10 @@ impl Database {
         self.take_over().await?;
         loop {
             let remaining = deadline.saturating_duration_since(Instant::now());
-            let Some(permit) = self.operations.permit(remaining).await else {
+            // The queue gets half of the timeout. Otherwise, under overload, each operation would time out just after it got its
+            // connection, and close it.
+            let queue_timeout = remaining.saturating_sub(self.operation_timeout / 2);
+            let Some(permit) = self.operations.permit(queue_timeout).await else {
                 return Ok(None);
             };
             self.decision_queue.admit_reservation(deadline).await?;

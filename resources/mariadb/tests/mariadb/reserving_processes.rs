@@ -16,8 +16,8 @@ use unanimo_participant::{Bytes, Preparation, ResourceError, ResourceManager as 
 
 use crate::crashes::start_unflushed;
 use crate::support::{
-    CANCEL, EXPECT_ONE_ROW, Script, Scripts, TIMEOUT, World, abort, commit, connect_with_retry, start_server,
-    take_lamp, transaction,
+    CANCEL, EXPECT_ONE_ROW, Script, Scripts, TIMEOUT, World, abort, commit, connect_with_retry, no,
+    start_server, take_lamp, transaction,
 };
 
 const REQUEST: RequestHash = RequestHash::from_bytes([7; 32]);
@@ -564,4 +564,18 @@ async fn a_duplicate_of_a_promised_reservation_does_not_vote_read_only() {
     assert!(error.contains("another process"), "{error}");
     assert_eq!(vote(2).await.unwrap(), Preparation::ReadOnly);
     assert_eq!(first.find(2).await, Lookup::Nothing);
+}
+
+#[tokio::test]
+async fn the_wait_for_a_connection_takes_at_most_half_of_the_operation_timeout() {
+    let world = World::new("half_timeout").await;
+    let mut options = world.options();
+    options.connections = 1;
+    let process = ReservingProcess::start_with(options, "127.0.0.1:1").await;
+    process.hold(1).await;
+    tokio::time::pause();
+    let begun = Instant::now();
+    let reason = no(&process.manager, 2, take_lamp()).await;
+    assert!(reason.starts_with("busy: all database connections"), "{reason}");
+    assert_eq!(begun.elapsed().as_secs(), TIMEOUT.as_secs() / 2);
 }

@@ -4,6 +4,7 @@
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_postgres::SimpleQueryRow;
 use unanimo_core::table::{ClusterIdentity, Witness};
@@ -40,6 +41,8 @@ pub(crate) struct JournalClient<D: Driver> {
     claimed: OnceLock<PromiseKind>,
     /// Maximum wait for the cluster's confirmation after a restart of the server.
     confirmation_timeout: Duration,
+    /// Bulkhead: lookups get half of the connections, so that commits and aborts, which release locks, do not queue behind them.
+    lookups: Semaphore,
 }
 
 impl<D: Driver> JournalClient<D> {
@@ -58,6 +61,7 @@ impl<D: Driver> JournalClient<D> {
             early_records,
             claimed: OnceLock::new(),
             confirmation_timeout,
+            lookups: Semaphore::new(server.connections().div_ceil(2)),
         }
     }
 
@@ -270,6 +274,7 @@ impl<D: Driver> JournalClient<D> {
 
     /// Reads the state of a transaction. `also` is an additional query about the transaction, whose rows have the same format.
     pub(crate) async fn find(&self, transaction: TransactionId, also: &str) -> Result<Lookup, ResourceError> {
+        let _permit = self.lookups.acquire().await;
         let find = tables::find(&self.server.names, transaction);
         self.look_up(transaction, &format!("{find}; {also}")).await
     }
@@ -277,11 +282,15 @@ impl<D: Driver> JournalClient<D> {
     /// Like [`find`](Self::find), but does not read the table of marks if the transaction is prepared. Maintenance such as `VACUUM FULL`
     /// may be queued for a lock on that table, blocked by this very transaction.
     pub(super) async fn find_prepared(&self, transaction: TransactionId) -> Result<Lookup, ResourceError> {
+        let _permit = self.lookups.acquire().await;
         let find = tables::find_promise(&self.server.names, transaction);
         match self.look_up(transaction, &find).await? {
             promised @ Lookup::Promised { .. } => Ok(promised),
             // Repeats all reads, because the transaction may have been prepared or ended since the first one.
-            _ => self.find(transaction, "").await,
+            _ => {
+                let find = tables::find(&self.server.names, transaction);
+                self.look_up(transaction, &find).await
+            }
         }
     }
 

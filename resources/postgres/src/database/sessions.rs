@@ -131,10 +131,13 @@ impl<D: Driver> Sessions<D> {
         transaction: TransactionId,
         deadline: Instant,
     ) -> Result<Option<Lease<D::Connection>>, ResourceError> {
+        // The queue gets half of the timeout. Otherwise, under overload, each operation would time out just after it got its
+        // connection, and close it.
+        let queue_deadline = deadline - self.operation_timeout / 2;
         // Both are cancel-safe.
         let permit = tokio::select! {
             biased;
-            permit = self.operations.permit(deadline) => permit,
+            permit = self.operations.permit(queue_deadline) => permit,
             () = self.prepared_watch.until_prepared(&self.server, transaction), if self.shares_journal() => {
                 return Err(ResourceError::elsewhere());
             }

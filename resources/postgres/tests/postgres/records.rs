@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt as _;
-use futures::future::{join, join_all};
+use futures::future::{join, join_all, select_all};
 use local_processes::PostgresServer;
 use tokio::time::{Instant, sleep};
 use unanimo_core::RequestHash;
@@ -16,7 +16,7 @@ use unanimo_postgres::{BoxError, Sql, Vote};
 use crate::absent_standby::AbsentStandby;
 use crate::driver::Postgres;
 use crate::support::{
-    Plan, Plans, TIMEOUT, World, connect, fresh_folder, journal_of, take_seat, transaction,
+    Plan, Plans, TIMEOUT, World, connect, fresh_folder, journal_of, no, take_seat, transaction,
 };
 
 #[tokio::test(flavor = "multi_thread")]
@@ -322,4 +322,37 @@ async fn a_lookup_reads_the_servers_locks_only_for_a_locked_branch() {
         Lookup::Held { by: None }
     );
     assert!(is_read().await);
+}
+
+#[tokio::test]
+async fn the_wait_for_a_connection_takes_at_most_half_of_the_operation_timeout() {
+    let world = World::new("half_timeout").await;
+    let mut options = world.options();
+    options.connections = 1;
+    let service = world.start_with(options).await;
+    service.prepare(transaction(1), take_seat(1)).await.unwrap();
+    tokio::time::pause();
+    let begun = Instant::now();
+    let reason = no(&service, 2, take_seat(2)).await;
+    assert!(reason.starts_with("busy: all database connections"), "{reason}");
+    assert_eq!(begun.elapsed().as_secs(), TIMEOUT.as_secs() / 2);
+}
+
+#[tokio::test]
+async fn blocked_lookups_leave_connections_for_commits() {
+    let world = World::new("bulkhead").await;
+    let mut options = world.options();
+    (options.shares_journal, options.finishing_connections) = (true, 2);
+    let service = world.start_with(options).await;
+    let journal = journal_of(&service).await;
+    service.prepare(transaction(1), take_seat(1)).await.unwrap();
+    let promise = journal.promise(transaction(1), RequestHash::NONE, "record".into());
+    assert!(matches!(promise.await, Ok(Promise::Yes(_))));
+    let block = "begin; lock table unanimo_participants";
+    world.client.batch_execute(block).await.unwrap();
+    tokio::select! {
+        biased;
+        (found, ..) = select_all((2..9).map(|number| journal.find(transaction(number)))) => panic!("a lookup ended first: {found:?}"),
+        committed = service.commit(transaction(1), Bytes::new()) => committed.unwrap(),
+    };
 }
