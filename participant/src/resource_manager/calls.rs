@@ -11,7 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use unanimo_core::participant::shared_commit_witness;
-use unanimo_core::{Generation, Operation, Resolution, TransactionId, error_chain};
+use unanimo_core::{BUSY, Generation, Operation, Resolution, TransactionId, error_chain};
 
 pub(crate) use self::shared::{JournaledBranch, MAX_POLL_BACKOFF, POLL_INTERVAL};
 use super::any_resource_manager::AnyResourceManager;
@@ -50,6 +50,20 @@ enum Interruption {
     Settled,
 }
 
+/// The result of one call of `prepare`. With a shared journal, another process may have promised the branch unless the result is
+/// `Conclusive`.
+enum PrepareAttempt {
+    Conclusive(Resolution),
+    /// A No that may have come before the resource manager's check for such a promise, as in an exhausted pool or after a panic.
+    UncheckedNo {
+        reason: String,
+    },
+    /// Another process is working on the branch, or the resource manager is unavailable.
+    Retryable {
+        reason: String,
+    },
+}
+
 impl ResourceCalls {
     pub(crate) fn new(
         manager: Arc<dyn AnyResourceManager>,
@@ -84,20 +98,15 @@ impl ResourceCalls {
         operation: &Operation,
     ) -> Option<Resolution> {
         Some(match self.try_prepare(transaction, operation).await? {
-            Ok(resolution) => resolution,
-            Err(reason) => Resolution::No {
+            PrepareAttempt::Conclusive(resolution) => resolution,
+            PrepareAttempt::UncheckedNo { reason } | PrepareAttempt::Retryable { reason } => Resolution::No {
                 reason: truncated(reason),
             },
         })
     }
 
-    /// As [`prepare`](Self::prepare), but returns an error if another process of the participant may have promised the branch. That is
-    /// possible if another process is working on the branch, or if the resource manager is unavailable.
-    async fn try_prepare(
-        &self,
-        transaction: TransactionId,
-        operation: &Operation,
-    ) -> Option<Result<Resolution, String>> {
+    /// As [`prepare`](Self::prepare), and tells whether a No is conclusive.
+    async fn try_prepare(&self, transaction: TransactionId, operation: &Operation) -> Option<PrepareAttempt> {
         // Inside an async block, so that a panic before the first await is caught as well.
         let call = async {
             match self.manager.prepare(transaction, operation.to_shared()).await {
@@ -106,34 +115,41 @@ impl ResourceCalls {
             }
         };
         let prepared = match self.supervisor.attempt(transaction, "prepare", call).await {
-            Ok(Err(elsewhere)) => return Some(Err(elsewhere.to_string())),
+            Ok(Err(elsewhere)) => {
+                return Some(PrepareAttempt::Retryable {
+                    reason: elsewhere.to_string(),
+                });
+            }
             Ok(Ok(prepared)) => Ok(prepared),
             Err(failure) => Err(failure),
         };
-        let reason = match prepared {
+        let resolution = match prepared {
             Ok(Preparation::Yes { redo }) if redo.len() > self.redo_bytes => {
                 let reason = self.oversized_redo(&redo);
                 // Boxed, like every rare path, to keep the future of each call small.
                 Box::pin(self.abort_unprepared(transaction, Some(redo))).await?;
-                reason
+                Resolution::No { reason }
             }
-            Ok(Preparation::Yes { redo }) => return Some(Ok(Resolution::Yes { redo })),
-            Ok(Preparation::ReadOnly) => return Some(Ok(Resolution::ReadOnly)),
-            Ok(Preparation::No { reason }) => reason,
+            Ok(Preparation::Yes { redo }) => Resolution::Yes { redo },
+            Ok(Preparation::ReadOnly) => Resolution::ReadOnly,
+            Ok(Preparation::No { reason }) if reason.starts_with(BUSY) => {
+                return Some(PrepareAttempt::UncheckedNo { reason });
+            }
+            Ok(Preparation::No { reason }) => Resolution::No {
+                reason: truncated(reason),
+            },
             Err(failure) => {
                 let is_unavailable = matches!(failure, CallFailure::Unavailable(_));
                 let reason = self.supervisor.reason_if_survivable(failure)?;
                 // The branch's holds are unknown after the failure.
                 Box::pin(self.abort_unprepared(transaction, None)).await?;
-                if is_unavailable {
-                    return Some(Err(reason));
-                }
-                reason
+                return Some(match is_unavailable {
+                    true => PrepareAttempt::Retryable { reason },
+                    false => PrepareAttempt::UncheckedNo { reason },
+                });
             }
         };
-        Some(Ok(Resolution::No {
-            reason: truncated(reason),
-        }))
+        Some(PrepareAttempt::Conclusive(resolution))
     }
 
     /// Calls `extend`. After a No the caller aborts the whole branch. None if the participant stops, which leaves the result unknown.

@@ -198,13 +198,15 @@ impl SharedJournal for Journal {
 }
 
 impl ResourceManager for Journal {
-    /// Answers ReadOnly to `read`, No to `no`, a transient No to `busy` even if a peer has promised, and Yes to any other operation.
+    /// Answers ReadOnly to `read`, No to `no`, and Yes to any other operation. Before it checks for the promise of another process, it
+    /// answers a transient No to `busy`, and panics on `panic`.
     async fn prepare(
         &self,
         transaction: TransactionId,
         operation: Bytes,
     ) -> Result<Preparation, ResourceError> {
         let _operated = self.operating.lock().await;
+        assert_ne!(operation, "panic", "duplicate key");
         if operation == "busy" {
             let reason = "busy: no connection".to_owned();
             return Ok(Preparation::No { reason });
@@ -722,6 +724,19 @@ async fn a_busy_process_refuses_only_what_no_peer_has_promised() {
     let (voted, ()) = tokio::join!(second.prepare(promised, "busy"), writing);
     assert_eq!(voted.unwrap().vote, Vote::Yes);
     assert_eq!(second.no(new, "busy").await, "busy: no connection");
+}
+
+#[tokio::test]
+async fn a_panic_refuses_only_what_no_peer_has_promised() {
+    let coordinator = FakeCoordinator::start();
+    let journal = Journal::new();
+    let (_promising, first) = start(&coordinator, journal.clone()).await;
+    let (_panicking, second) = start(&coordinator, journal.clone()).await;
+    let [promised, new] = [2, 3].map(transaction);
+    first.yes(promised).await;
+    assert_eq!(second.prepare(promised, "panic").await.unwrap().vote, Vote::Yes);
+    let reason = second.no(new, "panic").await;
+    assert!(reason.contains("panicked"), "{reason}");
 }
 
 #[tokio::test]

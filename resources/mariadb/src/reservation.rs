@@ -154,13 +154,8 @@ impl<R: Reservation> Reservations<R> {
 
     async fn reserve(&self, transaction: TransactionId, bytes: Bytes) -> Result<Preparation, ResourceError> {
         let database = &self.database;
-        let request = match Self::read(&bytes) {
-            Ok(request) => request,
-            Err(error) => {
-                let reason = format!("malformed operation: {error}");
-                return Ok(Preparation::No { reason });
-            }
-        };
+        // A malformed operation also locks the branch, because a later version of the service may have promised it.
+        let request = Self::read(&bytes);
         let deadline = database.deadline();
         let shares_journal = database.names().shares_journal;
         let begun = match shares_journal {
@@ -175,8 +170,9 @@ impl<R: Reservation> Reservations<R> {
             let mut sql = session.sql(transaction)?;
             let reserving = async {
                 match &request {
-                    Request::Operation(operation) => self.service.reserve(&mut sql, operation).await,
-                    Request::Holds(holds) => self.promise_holds(&mut sql, holds).await,
+                    Ok(Request::Operation(operation)) => self.service.reserve(&mut sql, operation).await,
+                    Ok(Request::Holds(holds)) => self.promise_holds(&mut sql, holds).await,
+                    Err(error) => Ok(Vote::no(format!("malformed operation: {error}"))),
                 }
             };
             timeout_at(deadline, reserving).await

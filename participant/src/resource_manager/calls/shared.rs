@@ -12,7 +12,7 @@ use unanimo_core::{
 use unanimo_proto::PrepareVote;
 use unanimo_proto::storage::{decode_participant_record, encode_participant_record};
 
-use super::ResourceCalls;
+use super::{PrepareAttempt, ResourceCalls};
 use crate::ResourceError;
 use crate::peers::PeerAnswer;
 use crate::resource_error::OtherHolder;
@@ -61,18 +61,17 @@ impl ResourceCalls {
             .announce(transaction, request.request_hash, &record);
         loop {
             let reason = match self.try_prepare(transaction, operation).await? {
-                Ok(Resolution::Yes { redo }) => {
+                PrepareAttempt::Conclusive(Resolution::Yes { redo }) => {
                     return self.promise(shared, transaction, redo, request).await;
                 }
-                // The operation may have failed before it locked the branch, as in an exhausted pool, and so have missed a promise of
-                // another process.
-                Ok(Resolution::No { reason }) if reason.starts_with(BUSY) => {
+                PrepareAttempt::Conclusive(without_holds) => return Some(without_holds),
+                PrepareAttempt::UncheckedNo { reason } => {
+                    let reason = truncated(reason);
                     let lookup = Box::pin(self.find_after_holder(shared, transaction));
                     let known = resolution_elsewhere(shared, lookup, request.deadline);
                     return Some(known.await?.unwrap_or(Resolution::No { reason }));
                 }
-                Ok(without_holds) => return Some(without_holds),
-                Err(reason) => reason,
+                PrepareAttempt::Retryable { reason } => reason,
             };
             if let Some(resolution) = self.ask_holder(shared, transaction, &request).await? {
                 return Some(resolution);

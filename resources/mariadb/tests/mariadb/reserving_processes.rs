@@ -448,7 +448,8 @@ async fn a_waiting_sync_blocks_a_new_generation_but_no_promise() {
         .query_drop(format!("{read_committed}; {lock}"))
         .await
         .unwrap();
-    let is_waiting = "select count(*) from information_schema.processlist where db = 'waiting_sync' and info like 'replace %' and time_ms > 100";
+    let is_waiting = "select count(*) from information_schema.processlist \
+                      where db = 'waiting_sync' and info like 'replace %' and time_ms > 100";
     // A stalled disk may outlast the sync's lock timeout, so the test retries.
     for number in 1..=3 {
         let mut sync = process.journal.sync();
@@ -563,6 +564,13 @@ async fn a_duplicate_of_a_promised_reservation_does_not_vote_read_only() {
     let error = vote(1).await.unwrap_err().to_string();
     assert!(error.contains("another process"), "{error}");
     assert_eq!(vote(2).await.unwrap(), Preparation::ReadOnly);
+    // Nor does it vote No if only the first process, which may be a later version, can parse the operation.
+    let unparsed = second
+        .manager
+        .prepare(transaction(1), "unknown kind".into())
+        .await;
+    let error = unparsed.unwrap_err().to_string();
+    assert!(error.contains("another process"), "{error}");
     assert_eq!(first.find(2).await, Lookup::Nothing);
 }
 

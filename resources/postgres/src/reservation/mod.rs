@@ -160,18 +160,21 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
 
     async fn reserve(&self, transaction: TransactionId, bytes: &[u8]) -> Result<Preparation, ResourceError> {
         let database = &self.database;
-        let request = match Self::read(bytes) {
-            Ok(request) => request,
-            Err(error) => return Ok(no(format!("malformed operation: {error}"))),
-        };
+        // A malformed operation also locks the branch, because a later version of the service may have promised it.
+        let request = Self::read(bytes);
         let deadline = database.sessions().deadline();
         let Some((mut session, call)) = database.sessions().begin(transaction, deadline).await? else {
             return Ok(no(format!("{BUSY} all database connections are in use")));
         };
         let reserving = async {
             match &request {
-                Request::Operation(operation) => self.service.reserve(session.connection(), operation).await,
-                Request::Holds(holds) => self.promise_holds(session.connection(), transaction, holds).await,
+                Ok(Request::Operation(operation)) => {
+                    self.service.reserve(session.connection(), operation).await
+                }
+                Ok(Request::Holds(holds)) => {
+                    self.promise_holds(session.connection(), transaction, holds).await
+                }
+                Err(error) => Ok(Vote::no(format!("malformed operation: {error}"))),
             }
         };
         let voted = timeout_at(deadline, reserving).await;
