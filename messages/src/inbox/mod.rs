@@ -1,5 +1,6 @@
 //! The inbox deduplicates messages: it stores a mark in the transaction of a message's effects.
 
+mod compaction_cursors;
 mod mark;
 mod offset_table;
 mod offsets;

@@ -65,8 +65,8 @@ static DELETE_ALL: Statement =
 /// `analyze`.
 const POSTGRES_WITHOUT_SCAN: &str = "set local enable_seqscan = off";
 
-const POSTGRES_COMPACT: &str =
-    "delete from unanimo_inbox_offsets where consumer = $1 and log = $2 and next_offset between 0 and $3";
+const POSTGRES_COMPACT: &str = "delete from unanimo_inbox_offsets where consumer = $1 and log = $2 \
+     and next_offset > $3 and next_offset <= $4";
 
 /// Deletes only one run of adjacent ranges, because a gap between ranges may contain an uncommitted, locked row: that of a dead letter
 /// whose branch is in doubt. The limit is the number of ranges in the run: without it the statement would lock the next row, too.
@@ -93,8 +93,8 @@ pub(super) trait OffsetTable: Send + Sync {
 
     fn checkpoint<'a>(&'a self, key: OffsetKey<'a>, next: i64) -> TableFuture<'a, ()>;
 
-    /// Deletes the ranges that a checkpoint covers.
-    fn compact<'a>(&'a self, key: OffsetKey<'a>, next: i64) -> TableFuture<'a, ()>;
+    /// Deletes the ranges that end after `after`, and that the checkpoint `next` covers. Returns the `after` of the next compaction.
+    fn compact<'a>(&'a self, key: OffsetKey<'a>, after: i64, next: i64) -> TableFuture<'a, i64>;
 
     fn reset<'a>(&'a self, key: OffsetKey<'a>, next: i64) -> TableFuture<'a, ()>;
 }
@@ -148,20 +148,27 @@ impl<D: Database> OffsetTable for Pool<D> {
         }))
     }
 
-    fn compact<'a>(&'a self, key @ [consumer, log]: OffsetKey<'a>, next: i64) -> TableFuture<'a, ()> {
+    fn compact<'a>(
+        &'a self,
+        key @ [consumer, log]: OffsetKey<'a>,
+        after: i64,
+        next: i64,
+    ) -> TableFuture<'a, i64> {
         Box::pin(with_default_timeout(async move {
             let mut lease = self.take().await?;
             let sql = &mut lease.connection;
-            match sql.dialect() {
+            let compacted = match sql.dialect() {
                 Dialect::Postgres => {
                     begin_read_committed(sql).await?;
                     sql.execute(POSTGRES_WITHOUT_SCAN, &[]).await?;
-                    sql.execute(POSTGRES_COMPACT, &[consumer, log, Value::Integer(next)])
-                        .await?;
+                    let values = [consumer, log, Value::Integer(after), Value::Integer(next)];
+                    sql.execute(POSTGRES_COMPACT, &values).await?;
                     sql.commit().await?;
+                    // A negative cursor would include the checkpoint's row.
+                    next.max(0)
                 }
                 Dialect::MariaDb => {
-                    let mut ranges = read_ranges(sql, key, 0).await?;
+                    let mut ranges = read_ranges(sql, key, after).await?;
                     ranges.retain(|range| range.end <= next);
                     for run in ranges.chunk_by(follows) {
                         let (first, last) = (run[0].end, run[run.len() - 1].end);
@@ -170,10 +177,11 @@ impl<D: Database> OffsetTable for Pool<D> {
                         sql.execute(MARIADB_COMPACT, &[consumer, log, first, last, count])
                             .await?;
                     }
+                    ranges.last().map_or(after, |last| last.end)
                 }
-            }
+            };
             lease.release();
-            Ok(())
+            Ok(compacted)
         }))
     }
 

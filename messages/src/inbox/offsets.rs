@@ -1,8 +1,9 @@
 //! A consumer's offsets in a partitioned log, such as a topic of Kafka, stored in the transactions of the effects.
 
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use super::compaction_cursors::CompactionCursors;
 use super::mark::bounded;
 use super::offset_table::{OffsetKey, OffsetTable, TableFuture};
 use crate::database::Database;
@@ -19,6 +20,7 @@ pub struct OffsetStore {
     table: Box<dyn OffsetTable>,
     checkpoints: Outage,
     compactions: Outage,
+    cursors: Mutex<CompactionCursors>,
 }
 
 impl OffsetStore {
@@ -33,6 +35,7 @@ impl OffsetStore {
                 &consumer,
                 "cannot delete old offsets; retrying with the next checkpoint",
             ),
+            cursors: Mutex::new(CompactionCursors::new()),
             consumer,
         }
     }
@@ -74,8 +77,11 @@ impl OffsetStore {
         let written = self.table.checkpoint(self.key(&log), next).await;
         let is_written = self.checkpoints.note(written).is_some();
         if is_written {
-            self.compactions
-                .note(self.table.compact(self.key(&log), next).await);
+            let after = self.cursors().get(&log);
+            let compacted = self.table.compact(self.key(&log), after, next).await;
+            if let Some(compacted) = self.compactions.note(compacted) {
+                self.cursors().set(log, compacted);
+            }
         }
         is_written
     }
@@ -86,7 +92,13 @@ impl OffsetStore {
     ///
     /// The database is unavailable, or lacks the table.
     pub async fn reset(&self, log: &str, next: i64) -> Result<(), BoxError> {
-        self.table.reset(self.key(&bounded(log.to_owned())), next).await
+        let log = bounded(log.to_owned());
+        self.cursors().set(log.clone(), 0);
+        self.table.reset(self.key(&log), next).await
+    }
+
+    fn cursors(&self) -> MutexGuard<'_, CompactionCursors> {
+        self.cursors.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn key<'a>(&'a self, log: &'a str) -> OffsetKey<'a> {

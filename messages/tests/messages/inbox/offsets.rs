@@ -69,6 +69,9 @@ async fn an_offset_is_committed_with_its_effects_and_blocks_no_other() {
         assert_eq!(resume_at().await, Some(12));
         store.reset(LOG, 2).await.unwrap();
         assert_eq!(resume_at().await, Some(2));
+        let mut replayed = mark(&world, (&inbox, &store), 5, (2, 2)).await;
+        replayed.commit().await.unwrap();
+        assert!(store.checkpoint(LOG, 3).await);
         assert_eq!(world.integers(ROWS).await, [1]);
     }
 }
@@ -113,6 +116,29 @@ async fn a_compaction_planned_for_a_small_table_does_not_read_other_partitions()
     let read = "select seq_tup_read + idx_tup_fetch from pg_stat_user_tables where relname = 'unanimo_inbox_offsets'";
     let read = world.integers(read).await[0];
     assert!(read < 1000, "{read} rows");
+}
+
+#[tokio::test]
+async fn compactions_skip_the_deleted_rows_that_an_old_snapshot_retains() {
+    const FILL: &str = "insert into unanimo_inbox_offsets select 'billing', 'orders/0', n, n - 1 from generate_series(1, 1000) n";
+    let world = World::new(Dialect::Postgres, "dumped_offsets").await;
+    world.run(FILL).await;
+    let mut dump = world.connect().await;
+    dump.run("begin isolation level repeatable read; select 1")
+        .await
+        .unwrap();
+    let store = Inbox::new("billing").offsets(world.database.clone());
+    for next in 991..=1000 {
+        assert!(store.checkpoint(LOG, next).await);
+    }
+    // The session reports its statistics when it ends.
+    drop(store);
+    let deleted = "select n_tup_del from pg_stat_user_tables where relname = 'unanimo_inbox_offsets'";
+    world.wait_for(1000, deleted).await;
+    let read = "select idx_tup_read from pg_stat_user_indexes where relname = 'unanimo_inbox_offsets'";
+    let read = world.integers(read).await[0];
+    // Allows for one full pass.
+    assert!(read < 3000, "{read} index entries");
 }
 
 #[tokio::test]
