@@ -18,7 +18,7 @@ use super::kill::end_connections;
 use crate::connections::connection::{ConnectionError, Target};
 use crate::connections::deadline::{TIMEOUT, statement_timed_out, try_with_timeout, unavailable};
 use crate::connections::failure::{Failure, is_connection_limit};
-use crate::connections::pool::{NoConnection, Pool};
+use crate::connections::pool::Pool;
 use crate::connections::session::{BEGIN, ROLLBACK, Session, Start};
 use crate::journal::{Journal, tables};
 use crate::names::{Incarnation, Names};
@@ -177,8 +177,8 @@ impl Database {
             let remaining = deadline.saturating_duration_since(Instant::now());
             // The queue gets half of the timeout. Otherwise, under overload, each operation would time out just after it got its
             // connection, and close it.
-            let queue_timeout = remaining.saturating_sub(self.operation_timeout / 2);
-            let Some(permit) = self.operations.permit(queue_timeout).await else {
+            let queue_deadline = deadline - self.operation_timeout / 2;
+            let Some(permit) = self.operations.permit(queue_deadline).await else {
                 return Ok(None);
             };
             self.decision_queue.admit_reservation(deadline).await?;
@@ -241,14 +241,14 @@ impl Database {
         start: Start<'_>,
     ) -> Result<(Session, Vec<R>), ResourceError> {
         loop {
-            let lease = match pool.take(TIMEOUT).await {
+            let Some(permit) = pool.permit(Instant::now() + TIMEOUT).await else {
+                return Err(unavailable(
+                    "the connection pool for commits or for holds is exhausted",
+                ));
+            };
+            let lease = match pool.lease(permit, TIMEOUT).await {
                 Ok(lease) => lease,
-                Err(NoConnection::Busy) => {
-                    return Err(unavailable(
-                        "the connection pool for commits or for holds is exhausted",
-                    ));
-                }
-                Err(NoConnection::Failed(error)) => {
+                Err(error) => {
                     // Idle connections of the other pools would otherwise starve decisions until the server's `wait_timeout`.
                     if matches!(&error, ConnectionError::Server(error) if is_connection_limit(error)) {
                         self.operations.clear();

@@ -9,7 +9,7 @@ use std::time::Duration;
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable as _;
 use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout_at};
 use unanimo_participant::database::IdleConnections;
 
 use super::checked::CheckedConnection;
@@ -52,13 +52,6 @@ pub(crate) struct Lease {
     pub(super) permit: Arc<OwnedSemaphorePermit>,
 }
 
-/// Why no connection was leased.
-pub(crate) enum NoConnection {
-    /// All connections are in use.
-    Busy,
-    Failed(ConnectionError),
-}
-
 impl Pool {
     pub(crate) fn new(target: Arc<Target>, names: Names, settings: String, size: usize) -> Self {
         Self {
@@ -70,15 +63,9 @@ impl Pool {
         }
     }
 
-    /// Waits at most `within` until fewer than `size` connections are in use, and returns an idle one or opens one.
-    pub(crate) async fn take(&self, within: Duration) -> Result<Lease, NoConnection> {
-        let permit = self.permit(within).await.ok_or(NoConnection::Busy)?;
-        self.lease(permit, within).await.map_err(NoConnection::Failed)
-    }
-
-    /// Waits at most `within` until fewer than `size` connections are in use.
-    pub(crate) async fn permit(&self, within: Duration) -> Option<OwnedSemaphorePermit> {
-        let acquired = timeout(within, Arc::clone(&self.permits).acquire_owned()).await;
+    /// Waits until fewer than `size` connections are in use. None if the deadline passes first.
+    pub(crate) async fn permit(&self, deadline: Instant) -> Option<OwnedSemaphorePermit> {
+        let acquired = timeout_at(deadline, Arc::clone(&self.permits).acquire_owned()).await;
         acquired.ok()?.ok()
     }
 
