@@ -12,7 +12,7 @@ use unanimo_participant::shared_journal::SharedJournal;
 use unanimo_participant::{Durable, LockHolder, Preparation, ResourceError, ResourceManager, Settlement};
 use unanimo_proto::transport::{Clock as _, SystemClock};
 
-use super::promise_log::PromiseLog;
+use super::promise_log::{PromiseLog, append};
 
 /// Decorator that records each received decision as one line in a file: wall clock in milliseconds, and transaction.
 ///
@@ -58,11 +58,7 @@ impl<R> DecisionLog<R> {
     }
 
     fn record(log: &EventLog, transaction: TransactionId) {
-        let line = format!("{} {transaction}", SystemClock.now().unix_ms());
-        if let Err(error) = log.append(&line) {
-            // Without its line in the file, the branch counts as in doubt until the end of the run.
-            tracing::error!(%transaction, %error, "cannot record the time of the decision");
-        }
+        append(log, SystemClock.now(), transaction);
     }
 }
 

@@ -39,9 +39,10 @@ impl PromiseLog {
     }
 }
 
-fn append(log: &EventLog, at: Timestamp, transaction: TransactionId) {
+/// Appends a line to a log of votes or decisions. Without its decision's line, a branch counts as in doubt until the end of the run.
+pub(super) fn append(log: &EventLog, at: Timestamp, transaction: TransactionId) {
     if let Err(error) = log.append(&format!("{} {transaction}", at.unix_ms())) {
-        tracing::error!(%transaction, %error, "cannot record the time of the vote");
+        tracing::error!(%transaction, %error, "cannot record the time of a vote or decision");
     }
 }
 

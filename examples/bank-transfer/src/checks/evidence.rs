@@ -255,7 +255,7 @@ pub(crate) async fn read_folders(bank: BankName, folders: Vec<PathBuf>) -> Resul
     Ok(files)
 }
 
-/// The branches that each bank had promised before any bank received a decision.
+/// The branches that each bank had promised before it voted No, and before any bank received a decision.
 pub(crate) fn early_promises(
     files: &BTreeMap<BankName, BankFiles>,
 ) -> BTreeMap<BankName, BTreeMap<TransactionId, Timestamp>> {
