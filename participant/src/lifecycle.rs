@@ -308,7 +308,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_watched_task_stops_the_participant_only_if_it_panics() {
+    async fn a_supervised_task_stops_the_participant_only_if_it_panics() {
         let lifecycle = Arc::new(Lifecycle::new());
         lifecycle.serve();
         let (sender, ended) = tokio::sync::oneshot::channel::<()>();

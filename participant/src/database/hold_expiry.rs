@@ -7,6 +7,7 @@ use tokio::sync::OnceCell;
 use tokio::time::{sleep, timeout};
 use unanimo_core::{BUSY, HoldId, ParticipantId};
 
+use super::call_batcher::CallBatcher;
 use super::expired_holds::{ExpiredHolds, HoldSearch};
 use crate::ResourceError;
 
@@ -15,6 +16,8 @@ pub struct HoldExpiry {
     participant: ParticipantId,
     enabled: OnceCell<()>,
     expired_holds: ExpiredHolds,
+    /// The searches that follow refusals.
+    searches: CallBatcher<HoldSearch>,
     operation_timeout: Duration,
     interval: Duration,
 }
@@ -32,6 +35,7 @@ impl HoldExpiry {
             participant,
             enabled: OnceCell::new(),
             expired_holds: ExpiredHolds::new(connections, operation_timeout),
+            searches: CallBatcher::default(),
             operation_timeout,
             interval,
         }
@@ -97,7 +101,7 @@ impl HoldExpiry {
     }
 
     /// Runs `search` after a refusal with this reason. None if expired holds cannot have caused the refusal. Otherwise a retry may succeed,
-    /// because this process or another one may have released holds.
+    /// because this process or another one may have released holds. Concurrent refusals share a search.
     pub async fn make_room(
         &self,
         reason: &str,
@@ -106,9 +110,36 @@ impl HoldExpiry {
         if !self.is_enabled() || reason.starts_with(BUSY) {
             return None;
         }
-        match timeout(self.operation_timeout, search).await {
+        match timeout(self.operation_timeout, self.searches.run(search)).await {
             Ok(Ok(search)) => Some(search),
             Ok(Err(_)) | Err(_) => Some(HoldSearch::Incomplete),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::ready;
+
+    use futures::future::join_all;
+    use tokio::time::Instant;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn concurrent_refusals_share_a_slow_search() {
+        let (second, begun) = (Duration::from_secs(1), Instant::now());
+        let expiry = HoldExpiry::new("stock".parse().unwrap(), 4, 10 * second, second);
+        expiry.enable(ready(Ok(()))).await.unwrap();
+        let find = async || {
+            sleep(second).await;
+            Ok(Vec::new())
+        };
+        let refuse = |_| expiry.make_room("sold out", expiry.search(find(), |_| ready(Ok(true))));
+        assert_eq!(
+            join_all((0..20).map(refuse)).await,
+            [Some(HoldSearch::Complete); 20]
+        );
+        assert_eq!(begun.elapsed(), 2 * second);
     }
 }

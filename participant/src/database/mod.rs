@@ -1,5 +1,6 @@
 //! Code that the database adapters share, in addition to the [shared journal](crate::shared_journal).
 
+mod call_batcher;
 mod decision_queue;
 mod earlier_runs;
 mod expired_holds;
@@ -10,6 +11,7 @@ mod promise_checks;
 mod sweep;
 mod wrong_setting;
 
+pub use call_batcher::CallBatcher;
 pub use decision_queue::DecisionQueue;
 pub use earlier_runs::EarlierRuns;
 pub use expired_holds::HoldSearch;

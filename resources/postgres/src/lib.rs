@@ -59,6 +59,7 @@ mod promise_kind;
 mod replication;
 mod reservation;
 mod reservation_table;
+mod row_key;
 mod server;
 
 pub use branch::operation::Queries;

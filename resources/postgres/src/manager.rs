@@ -15,7 +15,7 @@ use unanimo_participant::{
 };
 
 use crate::branch::operation::{self, BoxedQueries, Queries, Run};
-use crate::checks::check::{ServerError, check, check_pooler};
+use crate::checks::check::{ServerError, check, check_pooler, check_row_key};
 use crate::checks::start::StartCheck;
 use crate::connections::connection_string::{ConnectionString, UrlError};
 use crate::connections::driver::Driver;
@@ -28,6 +28,7 @@ use crate::limits::ProcessDemand;
 use crate::names::{Incarnation, Names};
 use crate::options::PostgresOptions;
 use crate::reservation::{Reservation, Reservations};
+use crate::row_key::RowKey;
 use crate::server::Server;
 
 /// Upper bound of the operation timeout, because `Duration::MAX` overflows an instant.
@@ -92,10 +93,11 @@ impl<D: Driver> PostgresManager<D> {
     pub async fn connect_with(mut options: PostgresOptions) -> Result<Self, ConnectError> {
         options.operation_timeout = options.operation_timeout.min(MAX_OPERATION_TIMEOUT);
         let ConnectionString { mut config, trust } = ConnectionString::parse(&options.url)?;
-        let names = Names {
+        let mut names = Names {
             cluster: options.cluster.clone(),
             participant: options.participant.clone(),
             incarnation: Incarnation::random(),
+            row_key: RowKey::NameAndBucket,
         };
         config.application_name(names.application());
         let mut target = Target::new(config, options.role.clone(), options.password_file.clone());
@@ -107,6 +109,9 @@ impl<D: Driver> PostgresManager<D> {
         let connections = options.connections + options.finishing_connections;
         let demand = ProcessDemand::new(options.in_flight, connections);
         let checked = with_setup_timeout(check(&first.connection, demand, options.shares_journal)).await??;
+        if options.shares_journal {
+            names.row_key = with_setup_timeout(check_row_key(&first.connection)).await??;
+        }
         // Creates the service's driver here, so that an unsupported connection string is reported before the first operation.
         let driver = D::new(trust.as_ref())?;
         let checks_client = target.enable_dead_client_detection(&first).await?;

@@ -1,8 +1,10 @@
-//! The names of a participant's connections and prepared transactions at the server.
+//! The names of a participant's connections, prepared transactions and rows at the server.
 
 use std::fmt;
 
 use unanimo_participant::{Bytes, ClusterId, ParticipantId, TransactionId};
+
+use crate::row_key::RowKey;
 
 /// Maximum length of an `application_name`. The server truncates longer ones silently.
 const APPLICATION_NAME_BYTES: usize = 63;
@@ -53,6 +55,8 @@ pub(crate) struct Names {
     pub(crate) cluster: ClusterId,
     pub(crate) participant: ParticipantId,
     pub(crate) incarnation: Incarnation,
+    /// Unused with a data folder.
+    pub(crate) row_key: RowKey,
 }
 
 impl Names {
@@ -174,6 +178,7 @@ mod tests {
             cluster: "shop".parse().unwrap(),
             participant: participant.parse().unwrap(),
             incarnation: Incarnation(0xab),
+            row_key: RowKey::NameAndBucket,
         }
     }
 

@@ -21,6 +21,7 @@ use crate::connections::sql::{Sql, TokioPostgres};
 use crate::connections::target::ConnectionError;
 use crate::marks;
 use crate::names::{Incarnation, Names, literal};
+use crate::row_key::use_index;
 
 /// Timeout of a statement. It is long, because a commit waits for the disk and the synchronous standbys. After a timeout the server may
 /// still complete the statement, so the next attempt has to look for its effect.
@@ -260,7 +261,13 @@ impl Server {
     /// this process counts as dead.
     pub(crate) async fn send_heartbeat(&self, heartbeat: &str) -> Result<Vec<SimpleQueryRow>, ResourceError> {
         let answer = Self::execute_on(&self.for_heartbeats, heartbeat).await?;
-        answer.map_err(ResourceError::unavailable)
+        answer.map_err(|error| match has_code(&error, &SqlState::UNDEFINED_COLUMN) {
+            true => ResourceError::failed(format!(
+                "the journal's tables have changed since this process started, as after a restore ({}): restart the process",
+                error_chain(&error)
+            )),
+            false => unavailable(error),
+        })
     }
 
     /// Runs a statement in autocommit mode on the connection for promise records. Without a pooler, the statement is prepared once for each
@@ -274,6 +281,9 @@ impl Server {
         parameters: &[(&(dyn ToSql + Sync), Type)],
     ) -> Result<Rows, ResourceError> {
         let lease = Self::take(&self.for_records).await?;
+        if lease.is_new && !lease.is_pooled {
+            configure(&lease, &use_index("session")).await?;
+        }
         let querying = async {
             if lease.is_pooled {
                 let client = &lease.connection.connection.client;
@@ -331,14 +341,16 @@ impl Server {
                 "set statement_timeout = 0; set default_transaction_isolation = 'read committed'; {}",
                 marks::KEEP_SYNCHRONOUS_COMMIT
             );
-            let set = lease.connection.connection.rows(&set);
-            timeout(TIMEOUT, set)
-                .await
-                .map_err(unavailable)?
-                .map_err(unavailable)?;
+            configure(&lease, &set).await?;
         }
         Ok(lease)
     }
+}
+
+/// Changes the settings of a new connection. After an error the caller drops the lease.
+async fn configure(lease: &Lease<Sql>, statements: &str) -> Result<(), ResourceError> {
+    let set = timeout(TIMEOUT, lease.connection.connection.rows(statements)).await;
+    set.map_err(no_answer)?.map(drop).map_err(unavailable)
 }
 
 fn no_answer(_: Elapsed) -> ResourceError {

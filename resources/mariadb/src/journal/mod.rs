@@ -25,7 +25,6 @@
 //! - **A suspended process** finds, when it resumes, that its generation has ended, or that the transaction has a row or is closed.
 
 mod heartbeat;
-mod sync_batcher;
 pub(crate) mod tables;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -33,17 +32,17 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use unanimo_core::table::Witness;
 use unanimo_core::{Generation, Position};
 use unanimo_participant::ResourceError;
+use unanimo_participant::database::CallBatcher;
 use unanimo_participant::shared_journal::SharedState;
 
 use heartbeat::HeartbeatConnection;
-use sync_batcher::SyncBatcher;
 
 /// This process's view of the journal.
 #[derive(Default)]
 pub(crate) struct Journal {
     heartbeat: tokio::sync::Mutex<Option<HeartbeatConnection>>,
     state: Mutex<State>,
-    syncs: SyncBatcher,
+    syncs: CallBatcher<Witness>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -65,7 +64,7 @@ pub(crate) struct LivenessLock {
 }
 
 impl Journal {
-    pub(crate) fn syncs(&self) -> &SyncBatcher {
+    pub(crate) fn syncs(&self) -> &CallBatcher<Witness> {
         &self.syncs
     }
 

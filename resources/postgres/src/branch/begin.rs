@@ -17,6 +17,7 @@ use crate::journal::early_records::{Announcement, EarlyRecord, EarlyRecords};
 use crate::journal::tables;
 use crate::marks::SETTING;
 use crate::names::Names;
+use crate::row_key::use_index;
 
 /// A connection that is about to begin an SQL transaction.
 pub(crate) struct SessionStart<D: Driver> {
@@ -88,11 +89,15 @@ impl<D: Driver> SessionStart<D> {
         announcement: &Announcement,
     ) -> Result<Option<Position>, BoxError> {
         let (lease, id) = (&mut self.lease, self.transaction.to_string());
-        tables::INSERT_EARLY_RECORD.prepare::<D>(lease).await?;
+        tables::early_record_statement(names.row_key)
+            .prepare::<D>(lease)
+            .await?;
         let insert = tables::insert_early_record(names, announcement);
         let lock = tables::HAND_OVER_LOCK.with::<D>(lease, &[key, &id]).await?;
+        let use_index = use_index("local");
         // The user's default isolation level is for operations: concurrent records would get serialisation failures.
-        let all = format!("begin isolation level read committed; {insert}; commit; begin; {lock}");
+        let all =
+            format!("begin isolation level read committed; {use_index}; {insert}; commit; begin; {lock}");
         let columns = D::run(&mut lease.connection, &all).await?;
         Ok(columns
             .first()

@@ -11,6 +11,7 @@ use crate::journal::tables;
 use crate::limits::{ConnectionLimit, Limits, ProcessDemand, SLOTS};
 use crate::marks;
 use crate::names::identifier;
+use crate::row_key::{ADD_BUCKETS, HAS_BUCKETS, RowKey};
 
 /// The first version with `pg_current_xact_id_if_assigned`.
 const MIN_VERSION: usize = 130_000;
@@ -146,6 +147,18 @@ pub(crate) async fn check(
         too_few_slots: wrong.pop(),
         limits,
     })
+}
+
+/// Reads how the shared journal keys the participant's row, and warns if that is slow.
+pub(crate) async fn check_row_key(connection: &Connection) -> Result<RowKey, ServerError> {
+    if !connection.rows(HAS_BUCKETS).await?.is_empty() {
+        return Ok(RowKey::NameAndBucket);
+    }
+    tracing::warn!(
+        "the table unanimo_participants has no column bucket: promises slow down while pg_dump or another long transaction runs. Run \
+         `{ADD_BUCKETS}` as its owner, and restart the processes one by one"
+    );
+    Ok(RowKey::Name)
 }
 
 /// Checks that the role can read the WAL timeline, which some managed servers forbid.

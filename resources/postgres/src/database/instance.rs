@@ -280,11 +280,7 @@ impl<D: Driver> Database<D> {
         if self.roll_back_open(transaction).await {
             return Ok(());
         }
-        if let Some(application) = self.branches.interrupted(transaction) {
-            self.server.end_connection(&application).await?;
-            self.branches.remove(transaction);
-        }
-        Ok(())
+        self.journal.end_interrupted(transaction).await
     }
 
     /// Rolls back the open SQL transaction of a branch. False if there is none, or its connection is lost.

@@ -9,6 +9,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_postgres::SimpleQueryRow;
 use unanimo_core::table::{ClusterIdentity, Witness};
 use unanimo_core::{Generation, Position, RequestHash};
+use unanimo_participant::database::CallBatcher;
 use unanimo_participant::shared_journal::{Lookup, SharedState, UNREGISTERED};
 use unanimo_participant::{Bytes, ResourceError, TransactionId};
 
@@ -18,7 +19,7 @@ use crate::connections::connection::column;
 use crate::connections::driver::Driver;
 use crate::journal::early_records::{Announcement, EarlyRecords};
 use crate::journal::tables::RecordVersion;
-use crate::journal::{Journal, LINGER_MIN_SIBLINGS, RecordResult, VoteBatch, tables};
+use crate::journal::{Journal, LINGER_MIN_SIBLINGS, RecordResult, VoteBatch, lookups, tables};
 use crate::promise_kind::PromiseKind;
 use crate::server::{BATCH, Server};
 
@@ -43,6 +44,7 @@ pub(crate) struct JournalClient<D: Driver> {
     confirmation_timeout: Duration,
     /// Bulkhead: lookups get half of the connections, so that commits and aborts, which release locks, do not queue behind them.
     lookups: Semaphore,
+    syncs: CallBatcher<Witness>,
 }
 
 impl<D: Driver> JournalClient<D> {
@@ -62,6 +64,7 @@ impl<D: Driver> JournalClient<D> {
             claimed: OnceLock::new(),
             confirmation_timeout,
             lookups: Semaphore::new(server.connections().div_ceil(2)),
+            syncs: CallBatcher::default(),
         }
     }
 
@@ -78,11 +81,15 @@ impl<D: Driver> JournalClient<D> {
     /// Deletes the heartbeat of this process, and its unused early records.
     pub(crate) async fn leave(&self) -> Result<(), ResourceError> {
         self.server.rows(&tables::leave(&self.server.names)).await?;
-        self.delete_unused_records().await
+        self.delete_unused_records(|_| true).await
     }
 
-    pub(super) async fn delete_unused_records(&self) -> Result<(), ResourceError> {
-        while let Some(record @ (transaction, witness)) = self.early_records.next_unused() {
+    /// Deletes the unused early records of the selected transactions.
+    pub(super) async fn delete_unused_records(
+        &self,
+        is_selected: impl Fn(TransactionId) -> bool + Copy,
+    ) -> Result<(), ResourceError> {
+        while let Some(record @ (transaction, witness)) = self.early_records.next_unused(is_selected) {
             self.forget_record(transaction, witness.into()).await?;
             self.early_records.note_deleted(record);
         }
@@ -91,6 +98,10 @@ impl<D: Driver> JournalClient<D> {
 
     /// Makes all earlier commits durable, and returns a position after them.
     pub(crate) async fn sync(&self) -> Result<Witness, ResourceError> {
+        self.syncs.run(self.store_position()).await
+    }
+
+    async fn store_position(&self) -> Result<Witness, ResourceError> {
         // Read once, because a heartbeat may find a later generation before the reply arrives.
         let generation = self.journal.generation();
         let rows = self
@@ -105,7 +116,7 @@ impl<D: Driver> JournalClient<D> {
 
     /// Deletes unused early records, and the records that crashed processes have left behind if that is [due](Journal::is_clean_up_due).
     pub(crate) async fn clean_up(&self, kind: PromiseKind) -> Result<(), ResourceError> {
-        self.delete_unused_records().await?;
+        self.delete_unused_records(|_| true).await?;
         self.early_records.note_clean_up();
         if self.journal.is_clean_up_due() {
             self.server
@@ -275,32 +286,63 @@ impl<D: Driver> JournalClient<D> {
     /// Reads the state of a transaction. `also` is an additional query about the transaction, whose rows have the same format.
     pub(crate) async fn find(&self, transaction: TransactionId, also: &str) -> Result<Lookup, ResourceError> {
         let _permit = self.lookups.acquire().await;
-        let find = tables::find(&self.server.names, transaction);
-        self.look_up(transaction, &format!("{find}; {also}")).await
+        self.end_interrupted(transaction).await?;
+        self.read_state(transaction, also).await
     }
 
     /// Like [`find`](Self::find), but does not read the table of marks if the transaction is prepared. Maintenance such as `VACUUM FULL`
     /// may be queued for a lock on that table, blocked by this very transaction.
     pub(super) async fn find_prepared(&self, transaction: TransactionId) -> Result<Lookup, ResourceError> {
         let _permit = self.lookups.acquire().await;
-        let find = tables::find_promise(&self.server.names, transaction);
-        match self.look_up(transaction, &find).await? {
+        self.end_interrupted(transaction).await?;
+        let probe = lookups::probe(&self.server.names, transaction);
+        if self.server.rows(&probe).await?.is_empty() {
+            return self.read_state(transaction, "").await;
+        }
+        let find = lookups::find_promise(&self.server.names, transaction);
+        let rows = self.server.rows(&find).await?;
+        match self.interpret(transaction, &rows).await? {
             promised @ Lookup::Promised { .. } => Ok(promised),
             // Repeats all reads, because the transaction may have been prepared or ended since the first one.
-            _ => {
-                let find = tables::find(&self.server.names, transaction);
-                self.look_up(transaction, &find).await
-            }
+            _ => self.read_full_state(transaction, "").await,
         }
     }
 
-    /// Runs queries about a transaction, and interprets their rows.
-    async fn look_up(&self, transaction: TransactionId, queries: &str) -> Result<Lookup, ResourceError> {
+    /// Kills the connection of an interrupted call, because the server may still execute its promise.
+    pub(super) async fn end_interrupted(&self, transaction: TransactionId) -> Result<(), ResourceError> {
         if let Some(application) = self.branches.interrupted(transaction) {
             self.server.end_connection(&application).await?;
             self.branches.remove(transaction);
         }
-        let rows = self.server.rows(queries).await?;
+        Ok(())
+    }
+
+    /// Tries the cheap queries for an unlocked branch first.
+    async fn read_state(&self, transaction: TransactionId, also: &str) -> Result<Lookup, ResourceError> {
+        let find = lookups::find_unlocked(&self.server.names, transaction);
+        let rows = self.server.rows(&format!("{find}; {also}")).await?;
+        if column(rows.first(), 0) == "locked" {
+            return self.read_full_state(transaction, also).await;
+        }
+        match self.interpret(transaction, &rows).await? {
+            // Rare, and checked against the server's list, because a transaction that was prepared by hand has no lock.
+            Lookup::Unprepared { .. } => self.read_full_state(transaction, also).await,
+            found => Ok(found),
+        }
+    }
+
+    async fn read_full_state(&self, transaction: TransactionId, also: &str) -> Result<Lookup, ResourceError> {
+        let find = lookups::find(&self.server.names, transaction);
+        let rows = self.server.rows(&format!("{find}; {also}")).await?;
+        self.interpret(transaction, &rows).await
+    }
+
+    /// Interprets the rows of [`lookups`].
+    async fn interpret(
+        &self,
+        transaction: TransactionId,
+        rows: &[SimpleQueryRow],
+    ) -> Result<Lookup, ResourceError> {
         let row = |kind| rows.iter().find(|row| column(Some(row), 0) == kind);
         let journal = row("journal");
         let generation: Option<u64> = column(journal, 1).parse().ok();
@@ -355,7 +397,7 @@ impl<D: Driver> JournalClient<D> {
         else {
             return Ok(None);
         };
-        let address = tables::address_of(names, &process.to_string());
+        let address = lookups::address_of(names, &process.to_string());
         let rows = self.server.rows(&address).await?;
         let Some(row) = rows.first() else {
             let ended = timeout(SESSION_END_TIMEOUT, self.server.end_connection(application)).await;

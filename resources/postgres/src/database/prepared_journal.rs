@@ -112,7 +112,10 @@ impl<D: Driver> PreparedJournal<D> {
                 return Ok((RecordResult::At(witness), VoteBatch::new()));
             }
             // Otherwise the group commit would find a duplicate, which a refusal would keep as the record of an earlier Yes.
-            self.0.journal().delete_unused_records().await?;
+            self.0
+                .journal()
+                .delete_unused_records(|one| one == transaction)
+                .await?;
         }
         Ok(self.0.journal().record(transaction, record).await)
     }

@@ -98,9 +98,16 @@ impl EarlyRecords {
         state.paused_for = state.paused_for.saturating_sub(1);
     }
 
-    /// The next record to delete.
-    pub(crate) fn next_unused(&self) -> Option<(TransactionId, Witness)> {
-        self.state().unused.first().copied()
+    /// The next record to delete, among those of the selected transactions.
+    pub(crate) fn next_unused(
+        &self,
+        is_selected: impl Fn(TransactionId) -> bool,
+    ) -> Option<(TransactionId, Witness)> {
+        self.state()
+            .unused
+            .iter()
+            .copied()
+            .find(|(one, _)| is_selected(*one))
     }
 
     pub(crate) fn note_deleted(&self, record: (TransactionId, Witness)) {

@@ -4,6 +4,7 @@
 //! the journal needs no additional forced write.
 
 pub(crate) mod early_records;
+pub(crate) mod lookups;
 mod records;
 pub(crate) mod tables;
 mod vote_batch;

@@ -152,10 +152,11 @@ async fn store(
         (&transactions, Type::TEXT_ARRAY),
         (&records, Type::BYTEA_ARRAY),
     ];
-    let rows = match server.query(&tables::INSERT_RECORDS, &parameters).await? {
+    let key = server.names.row_key;
+    let rows = match server.query(&tables::insert_records(key), &parameters).await? {
         // A repeated Prepare may find a record, for example after a crash before `PREPARE TRANSACTION`.
         Err(error) if has_code(&error, &SqlState::UNIQUE_VIOLATION) => {
-            server.query(&tables::UPSERT_RECORDS, &parameters).await?
+            server.query(&tables::upsert_records(key), &parameters).await?
         }
         inserted => inserted,
     };
@@ -190,7 +191,7 @@ async fn write(server: &Server, generation: Generation, batch: Vec<QueuedRecord>
     }
 }
 
-/// The server's reply to a batch: see [`tables::UPSERT_RECORDS`].
+/// The server's reply to a batch: see [`tables::upsert_records`].
 struct WrittenBatch {
     /// The position of the last record.
     last: u64,

@@ -11,6 +11,7 @@ use crate::connections::statements::Statement;
 use crate::marks::{self, FORCE_SYNCHRONOUS_COMMIT, SETTING, array};
 use crate::names::{Incarnation, Names, literal};
 use crate::promise_kind::PromiseKind;
+use crate::row_key::RowKey;
 
 /// Identifies one run of the server, by its start time. On a physical backup or a promoted standby this value always differs, unlike the
 /// system identifier and the timeline, which a copy has in common with the original.
@@ -25,8 +26,13 @@ fn generation_tag(run: &str) -> String {
     )
 }
 
+/// The condition that selects this participant's row.
+pub(super) fn own_row(names: &Names) -> String {
+    names.row_key.condition(&literal(&names.owner()))
+}
+
 /// The condition that a participant's generation began in this run of the server, and in this copy of the table.
-fn began_here() -> String {
+pub(super) fn began_here() -> String {
     format!(
         "server_run = {RUN} and (generation & {}) = {}",
         u32::MAX,
@@ -34,15 +40,18 @@ fn began_here() -> String {
     )
 }
 
-/// A row for each participant, another for its [kind of promises](claim_kind), and the row of [`WAIT_FOR_DISK`].
+/// A row for each participant, another for its [kind of promises](claim_kind), and the row of [`WAIT_FOR_DISK`]. For `bucket` see
+/// [`row_key`](crate::row_key).
 const PARTICIPANTS: &str = "create table if not exists unanimo_participants (
-    participant text collate \"C\" primary key,
+    participant text collate \"C\" not null,
     generation bigint not null,
     position bigint not null,
     server_run bigint not null,
     is_confirmed boolean not null,
     cluster_identity text,
-    closed_below uuid
+    closed_below uuid,
+    bucket bigint not null default 0,
+    primary key (participant, bucket)
 )";
 
 /// A row for each process of a participant, with its last heartbeat.
@@ -71,7 +80,7 @@ pub(crate) const ALL: [(&str, &str); 3] = [
 ];
 
 /// After this time without a heartbeat a process counts as dead.
-const LIVENESS_TIMEOUT: &str = "interval '5 seconds'";
+pub(super) const LIVENESS_TIMEOUT: &str = "interval '5 seconds'";
 
 /// Waits until all earlier commits are durable, on disk and on synchronous standbys. The row lock is written to the WAL, so the commit
 /// waits until the WAL is flushed up to that record.
@@ -100,14 +109,14 @@ pub(crate) fn claim_kind(names: &Names, kind: &str) -> String {
 /// Writes a heartbeat, with an asynchronous commit, and reads the state that all processes share.
 pub(crate) fn heartbeat(names: &Names, address: &str) -> String {
     let (participant, process) = (literal(&names.owner()), names.incarnation);
-    let (address, began_here) = (literal(address), began_here());
+    let (address, began_here, own_row) = (literal(address), began_here(), own_row(names));
     format!(
         "begin; set local synchronous_commit = off; \
          insert into unanimo_processes values ({participant}, '{process}', {address}, now()) \
          on conflict (participant, process) do update set address = excluded.address, seen = excluded.seen; \
          delete from unanimo_processes where participant = {participant} and seen < now() - interval '1 minute'; commit; \
          select 'journal', generation, position, {began_here}, is_confirmed, cluster_identity, closed_below \
-         from unanimo_participants where participant = {participant}; \
+         from unanimo_participants where {own_row}; \
          select distinct 'process', address from unanimo_processes \
          where participant = {participant} and seen > now() - {LIVENESS_TIMEOUT} order by address"
     )
@@ -115,27 +124,30 @@ pub(crate) fn heartbeat(names: &Names, address: &str) -> String {
 
 /// Begins a generation after `known`, unless another process has begun one. `known` is None before the first generation.
 pub(crate) fn begin_generation(names: &Names, known: Option<u64>) -> String {
-    let participant = literal(&names.owner());
+    let (participant, own_row) = (literal(&names.owner()), own_row(names));
     let next = Generation(known.unwrap_or_default()).next(0);
     let next = format!("{} + {}", next.0, generation_tag(RUN));
     match known {
+        // The primary key alone would admit a second row once the first has left its bucket.
         None => format!(
-            "insert into unanimo_participants values ({participant}, {next}, 0, {RUN}, false) on conflict do nothing"
+            "set transaction isolation level read committed; select pg_advisory_xact_lock(hashtextextended({participant}, 0)); \
+             insert into unanimo_participants select {participant}, {next}, 0, {RUN}, false \
+             where not exists (select from unanimo_participants where {own_row}) on conflict do nothing"
         ),
         Some(known) => format!(
             "update unanimo_participants set generation = {next}, server_run = {RUN}, is_confirmed = false \
-             where participant = {participant} and generation = {known}"
+             where {own_row} and generation = {known}"
         ),
     }
 }
 
 /// Stores that the cluster has confirmed the generation.
 pub(crate) fn confirm(names: &Names, generation: u64, identity: Option<ClusterIdentity>) -> String {
-    let participant = literal(&names.owner());
+    let own_row = own_row(names);
     let identity = identity.map_or("null".to_owned(), |identity| format!("'{identity}'"));
     format!(
         "update unanimo_participants set is_confirmed = true, cluster_identity = {identity} \
-         where participant = {participant} and generation = {generation}"
+         where {own_row} and generation = {generation}"
     )
 }
 
@@ -145,33 +157,37 @@ pub(crate) fn leave(names: &Names) -> String {
     format!("delete from unanimo_processes where participant = {participant} and process = '{process}'")
 }
 
-/// The condition for changes of the journal: the generation is confirmed, and [began here](began_here).
-fn is_current(participant: &str, generation: &str) -> String {
-    let began_here = began_here();
-    format!("participant = {participant} and generation = {generation} and is_confirmed and {began_here}")
+/// Advances the position by `count`, if the generation is confirmed, and [began here](began_here). The SQL ends with the `where` clause.
+fn advance(key: RowKey, participant: &str, generation: &str, count: &str) -> String {
+    let (assignments, row, began_here) = (key.advance(count), key.condition(participant), began_here());
+    format!(
+        "update unanimo_participants set {assignments} where {row} and generation = {generation} and is_confirmed and {began_here}"
+    )
 }
 
 /// Writes records of promises, and returns the position of the last one, the watermark, and the transactions that had a record before.
 /// Returns no row unless the generation is current and confirmed.
 ///
 /// Parameters: the participant, the generation, the transactions and their records. The commit is asynchronous.
-pub(super) static UPSERT_RECORDS: LazyLock<String> = LazyLock::new(|| {
+pub(super) fn upsert_records(key: RowKey) -> String {
     // Only a replaced row has a nonzero `xmax`, because the server locks it before the update.
     write_records(
+        key,
         "on conflict (participant, transaction) do update set position = excluded.position, record = excluded.record \
          returning transaction, xmax <> 0 as is_replaced",
         "array(select transaction::text from recorded where is_replaced)",
     )
-});
+}
 
-/// Like [`UPSERT_RECORDS`], but cheaper. Fails with a unique violation if a transaction already has a record.
-pub(super) static INSERT_RECORDS: LazyLock<String> = LazyLock::new(|| write_records("", "'{}'::text[]"));
+/// Like [`upsert_records`], but cheaper. Fails with a unique violation if a transaction already has a record.
+pub(super) fn insert_records(key: RowKey) -> String {
+    write_records(key, "", "'{}'::text[]")
+}
 
-fn write_records(on_conflict: &str, replaced: &str) -> String {
-    let is_current = is_current("$1", "$2");
+fn write_records(key: RowKey, on_conflict: &str, replaced: &str) -> String {
+    let advance = advance(key, "$1", "$2", "cardinality($3::text[])");
     format!(
-        "with journal as (update unanimo_participants set position = position + cardinality($3::text[]) where {is_current} \
-         returning position, closed_below, set_config('synchronous_commit', 'off', true)), \
+        "with journal as ({advance} returning position, closed_below, set_config('synchronous_commit', 'off', true)), \
          recorded as (insert into unanimo_promises \
          select $1, added.transaction::uuid, journal.position - cardinality($3::text[]) + added.place, added.record \
          from journal, unnest($3::text[], $4::bytea[]) with ordinality as added (transaction, record, place) {on_conflict}) \
@@ -182,10 +198,14 @@ fn write_records(on_conflict: &str, replaced: &str) -> String {
 /// Increments the position, so that it exceeds the positions of all earlier commits. Then waits until it is durable, without a lock on the
 /// participant's row.
 pub(crate) fn sync(names: &Names, generation: u64) -> String {
-    let is_current = is_current(&literal(&names.owner()), &generation.to_string());
+    let advance = advance(
+        names.row_key,
+        &literal(&names.owner()),
+        &generation.to_string(),
+        "1",
+    );
     format!(
-        "begin; set local synchronous_commit = off; \
-         update unanimo_participants set position = position + 1 where {is_current} returning position; commit; {}",
+        "begin; set local synchronous_commit = off; {advance} returning position; commit; {}",
         *WAIT_FOR_DISK
     )
 }
@@ -210,21 +230,31 @@ pub(crate) static LOCK: Statement = Statement {
 /// transaction is closed, or its branch is locked. Otherwise fails if the transaction has a record. The commit is asynchronous.
 ///
 /// [`insert_early_record`] supplies the parameters.
-pub(crate) static INSERT_EARLY_RECORD: Statement = Statement {
-    name: "unanimo_record",
-    types: "text, bigint, boolean, uuid, bytea",
-    sql: LazyLock::new(|| {
-        let is_current = is_current("$1", "$2");
+pub(crate) fn early_record_statement(key: RowKey) -> &'static Statement {
+    fn sql(key: RowKey) -> String {
+        let advance = advance(key, "$1", "$2", "1");
         format!(
-            "with journal as (update unanimo_participants set position = position + 1 \
-             where $3 and {is_current} and (closed_below > $4) is not true \
+            "with journal as ({advance} and $3 and (closed_below > $4) is not true \
              returning position, set_config('synchronous_commit', 'off', true)) \
              insert into unanimo_promises select $1, $4, position, $5 from journal returning position"
         )
-    }),
-};
+    }
+    const fn statement(sql: fn() -> String) -> Statement {
+        Statement {
+            name: "unanimo_record",
+            types: "text, bigint, boolean, uuid, bytea",
+            sql: LazyLock::new(sql),
+        }
+    }
+    static BY_BUCKET: Statement = statement(|| sql(RowKey::NameAndBucket));
+    static BY_NAME: Statement = statement(|| sql(RowKey::Name));
+    match key {
+        RowKey::NameAndBucket => &BY_BUCKET,
+        RowKey::Name => &BY_NAME,
+    }
+}
 
-/// Executes [`INSERT_EARLY_RECORD`], and takes the branch's lock for the session. The lock has to outlast the record's commit: otherwise
+/// Executes [`early_record_statement`], and takes the branch's lock for the session. The lock has to outlast the record's commit: otherwise
 /// another process could replace or delete the record before the branch begins.
 ///
 /// The lock is taken in a parameter, which the server evaluates once. A condition runs again after a concurrent update of the row, and
@@ -233,7 +263,7 @@ pub(crate) fn insert_early_record(names: &Names, announcement: &Announcement) ->
     let (participant, transaction) = (literal(&names.owner()), announcement.transaction);
     format!(
         "execute {} ({participant}, '{}', pg_try_advisory_lock({}), '{transaction}', E'\\\\x{}')",
-        INSERT_EARLY_RECORD.name,
+        early_record_statement(names.row_key).name,
         announcement.generation.0,
         names.lock_key(transaction).cast_signed(),
         hex::encode(&announcement.record)
@@ -252,68 +282,11 @@ pub(crate) static HAND_OVER_LOCK: Statement = Statement {
     }),
 };
 
-/// Reads the state of a transaction. Looks for a prepared transaction first, so that the later queries see its effects if it has already
-/// ended.
-///
-/// Reads `pg_locks` only if the branch is locked, because that view copies all locks of the server. The probe holds a shared lock until
-/// the lookup ends; meanwhile a Prepare of that branch retries, and a join is refused as busy.
-pub(crate) fn find(names: &Names, transaction: TransactionId) -> String {
-    let participant = literal(&names.owner());
-    let key = names.lock_key(transaction);
-    let (high, low) = ((key >> 32) as u32, key as u32);
-    let key = key.cast_signed();
-    // Runs a second time after the query for the lock's holder. That query finds only sessions, so it misses a transaction that has been
-    // prepared in the meantime.
-    let is_prepared = select_prepared(names, transaction);
-    let (promise, journal) = (select_promise(names, transaction), select_journal(names));
-    marks::reading(&format!(
-        "set transaction isolation level read committed; {is_prepared}; \
-         select 'held', pid, application_name from pg_locks join pg_stat_activity using (pid) \
-         where not (select pg_try_advisory_xact_lock_shared('{key}')) and mode = 'ExclusiveLock' \
-         and locktype = 'advisory' and classid = '{high}'::oid and objid = '{low}'::oid and objsubid = 1 and granted \
-         and database = (select oid from pg_database where datname = current_database()); {is_prepared}; {promise}; \
-         select 'mark', request from unanimo_marks where participant = {participant} and transaction = '{transaction}'; {journal}"
-    ))
-}
-
-/// The queries of [`find`] that show a prepared transaction with its record, in the same order. Any other result is inconclusive, because
-/// the transaction may have committed, and only its mark shows that.
-pub(crate) fn find_promise(names: &Names, transaction: TransactionId) -> String {
-    let is_prepared = select_prepared(names, transaction);
-    let (promise, journal) = (select_promise(names, transaction), select_journal(names));
-    format!("set transaction isolation level read committed; {is_prepared}; {promise}; {journal}")
-}
-
-fn select_prepared(names: &Names, transaction: TransactionId) -> String {
+/// Returns a row if the transaction is prepared.
+pub(super) fn select_prepared(names: &Names, transaction: TransactionId) -> String {
     let prepared = literal(&names.prepared(transaction, Incarnation::SHARED));
     format!(
         "select 'prepared' from pg_prepared_xacts where gid = {prepared} and database = current_database()"
-    )
-}
-
-fn select_promise(names: &Names, transaction: TransactionId) -> String {
-    let participant = literal(&names.owner());
-    format!(
-        "select 'promise', position, encode(record, 'hex') from unanimo_promises \
-         where participant = {participant} and transaction = '{transaction}'"
-    )
-}
-
-fn select_journal(names: &Names) -> String {
-    let (participant, began_here) = (literal(&names.owner()), began_here());
-    format!(
-        "select 'journal', generation, is_confirmed and {began_here}, closed_below from unanimo_participants \
-         where participant = {participant}"
-    )
-}
-
-/// Reads the address of a process, and whether a later process has the same address. Returns no row if the process is dead.
-pub(crate) fn address_of(names: &Names, process: &str) -> String {
-    let (participant, process) = (literal(&names.owner()), literal(process));
-    format!(
-        "select address, exists (select from unanimo_processes later where later.participant = {participant} \
-         and later.address = holder.address and later.seen > holder.seen) from unanimo_processes holder \
-         where participant = {participant} and process = {process} and seen > now() - {LIVENESS_TIMEOUT}"
     )
 }
 
@@ -403,10 +376,9 @@ pub(crate) fn delete_record(names: &Names, transaction: TransactionId, version: 
 
 /// Raises the watermark.
 pub(crate) fn close(names: &Names, below: TransactionId) -> String {
-    let participant = literal(&names.owner());
+    let own_row = own_row(names);
     format!(
-        "update unanimo_participants set closed_below = '{below}' \
-         where participant = {participant} and (closed_below is null or closed_below < '{below}')"
+        "update unanimo_participants set closed_below = '{below}' where {own_row} and (closed_below is null or closed_below < '{below}')"
     )
 }
 
@@ -425,7 +397,7 @@ pub(crate) fn delete_closed(
     lock_keys: &[u64],
     limit: usize,
 ) -> [String; 2] {
-    let participant = literal(&names.owner());
+    let (participant, own_row) = (literal(&names.owner()), own_row(names));
     let locked: Vec<String> = lock_keys
         .iter()
         .map(|key| format!("{:016x}", names.lower_half_of(*key)))
@@ -436,7 +408,7 @@ pub(crate) fn delete_closed(
             "delete from {table} where ctid = any(array(select ctid from {table} closed where participant = {participant} \
              and transaction < '{below}' and {condition} \
              and encode(substring(uuid_send(transaction) from 9), 'hex') <> all('{{{locked}}}') \
-             and exists (select from unanimo_participants where participant = {participant} and closed_below >= '{below}') \
+             and exists (select from unanimo_participants where {own_row} and closed_below >= '{below}') \
              limit {limit})) returning 1"
         )
     };
@@ -448,162 +420,4 @@ pub(crate) fn delete_closed(
 }
 
 #[cfg(test)]
-mod tests {
-    use local_processes::PostgresServer;
-    use tokio_postgres::{Client, NoTls, SimpleQueryMessage};
-    use unanimo_core::{RequestHash, Timestamp};
-
-    use super::*;
-    use crate::reservation_table;
-
-    fn names() -> Names {
-        Names {
-            cluster: "shop".parse().unwrap(),
-            participant: "orders".parse().unwrap(),
-            incarnation: Incarnation::SHARED,
-        }
-    }
-
-    fn transaction(number: u128) -> TransactionId {
-        TransactionId::new(Timestamp::from_unix_ms(1_700_000_000_000), number)
-    }
-
-    async fn start(folder: &tempfile::TempDir) -> (PostgresServer, Client) {
-        let settings = [("max_prepared_transactions", "2"), ("autovacuum", "off")];
-        let server = PostgresServer::start(&folder.path().join("server"), &settings).unwrap();
-        let (client, connection) = tokio_postgres::connect(&server.url("postgres"), NoTls)
-            .await
-            .unwrap();
-        tokio::spawn(connection);
-        (server, client)
-    }
-
-    async fn prepare(client: &Client, identifier: &str) {
-        let prepare = format!("begin; prepare transaction '{identifier}'");
-        client.batch_execute(&prepare).await.unwrap();
-    }
-
-    /// Creates a table whose rows are all dead. A prepared transaction must exist, or the vacuum removes them.
-    async fn add_dead_rows(client: &Client, create: &str, table: &str, values: &str) {
-        let fill = format!(
-            "{create}; insert into {table} select 'shop/orders', lpad(to_hex(number), 32, '0')::uuid, {values} \
-             from generate_series(1, 20000) number; delete from {table}"
-        );
-        client.batch_execute(&fill).await.unwrap();
-        client
-            .batch_execute(&format!("vacuum analyze {table}"))
-            .await
-            .unwrap();
-    }
-
-    async fn first_column(client: &Client, statements: &str) -> Vec<String> {
-        let messages = client.simple_query(statements).await.unwrap();
-        let value = |message: &SimpleQueryMessage| match message {
-            SimpleQueryMessage::Row(row) => row.get(0).map(str::to_owned),
-            _ => None,
-        };
-        messages.iter().filter_map(value).collect()
-    }
-
-    async fn assert_reads_few_buffers(client: &Client, statements: &str) {
-        let is_query = |statement: &&str| statement.starts_with("select") || statement.starts_with("delete");
-        let query = statements.split("; ").find(is_query).unwrap();
-        let explain = format!("set local jit = off; explain (analyze, buffers) {query}");
-        let plan = first_column(client, &explain).await.join("\n");
-        let total = plan.lines().find(|line| line.contains("Buffers:")).unwrap();
-        let counts = total
-            .split([' ', '='])
-            .filter_map(|word| word.parse::<u32>().ok());
-        assert!(counts.sum::<u32>() < 80, "{query}\n{plan}");
-    }
-
-    #[tokio::test]
-    async fn batch_statements_skip_dead_rows() {
-        let folder = tempfile::tempdir().unwrap();
-        let (_server, client) = start(&folder).await;
-        prepare(&client, "old").await;
-        for (create, table, values) in [
-            (PROMISES, "unanimo_promises", "0, ''"),
-            (marks::CREATE, marks::TABLE, "''"),
-            (reservation_table::CREATE, reservation_table::TABLE, "'', now()"),
-        ] {
-            add_dead_rows(&client, create, table, values).await;
-        }
-        let (names, batch) = (names(), [2, 3, 1].map(transaction));
-        for statements in [
-            select_recorded(&names, &batch),
-            forget_committed(&names, PromiseKind::Prepared, &batch),
-            forget_committed(&names, PromiseKind::Reserved, &batch),
-            marks::delete(&names, &batch),
-            reservation_table::delete_marks(&names, &batch),
-        ] {
-            assert_reads_few_buffers(&client, &statements).await;
-        }
-    }
-
-    #[tokio::test]
-    async fn the_record_of_a_prepared_transaction_or_of_another_generation_is_not_deleted() {
-        let folder = tempfile::tempdir().unwrap();
-        let (_server, client) = start(&folder).await;
-        let names = names();
-        let [prepared, retried, aborted] = [1, 2, 3].map(transaction);
-        prepare(&client, &names.prepared(prepared, Incarnation::SHARED)).await;
-        let begin = format!(
-            "{PROMISES}; {PARTICIPANTS}; {} returning generation",
-            begin_generation(&names, None)
-        );
-        let current: u64 = first_column(&client, &begin).await[0].parse().unwrap();
-        for (transaction, generation) in [(prepared, current), (retried, current - 1), (aborted, current)] {
-            let insert = format!(
-                "insert into unanimo_promises values ({}, '{transaction}', 7, '')",
-                literal(&names.owner())
-            );
-            let witness = Witness {
-                generation: Generation(generation),
-                position: Position(7),
-            };
-            for statements in [insert, delete_record(&names, transaction, witness.into())] {
-                client.batch_execute(&statements).await.unwrap();
-            }
-        }
-        let left = first_column(&client, "select transaction from unanimo_promises order by 1").await;
-        assert_eq!(left, [prepared.to_string(), retried.to_string()]);
-    }
-
-    #[tokio::test]
-    async fn marks_are_kept_on_a_server_that_lacks_the_watermark() {
-        let folder = tempfile::tempdir().unwrap();
-        let (_server, client) = start(&folder).await;
-        let (names, below) = (names(), transaction(2));
-        for statements in [
-            PARTICIPANTS,
-            marks::CREATE,
-            &begin_generation(&names, None),
-            &marks::settle(&names, transaction(1), RequestHash::NONE),
-        ] {
-            client.batch_execute(statements).await.unwrap();
-        }
-        let [_, delete_marks] = delete_closed(&names, PromiseKind::Prepared, below, &[], 10);
-        assert!(first_column(&client, &delete_marks).await.is_empty());
-        client.batch_execute(&close(&names, below)).await.unwrap();
-        assert_eq!(first_column(&client, &delete_marks).await, ["1"]);
-    }
-
-    #[tokio::test]
-    async fn the_orphan_check_skips_dead_rows_and_reports_malformed_identifiers() {
-        let folder = tempfile::tempdir().unwrap();
-        let (_server, client) = start(&folder).await;
-        let names = names();
-        let malformed = format!("{}by-hand/{}", names.prefix(), Incarnation::SHARED);
-        let orphans = [names.prepared(transaction(1), Incarnation::SHARED), malformed];
-        for orphan in &orphans {
-            prepare(&client, orphan).await;
-        }
-        add_dead_rows(&client, PROMISES, "unanimo_promises", "0, ''").await;
-        let check = unrecorded(&names).replace("'2 seconds'", "'-1 hour'");
-        assert_reads_few_buffers(&client, &check).await;
-        let mut found = first_column(&client, &check).await;
-        found.sort();
-        assert_eq!(found, orphans);
-    }
-}
+mod tests;

@@ -55,6 +55,17 @@ impl Service {
         self.run(seat.into(), take_seat(seat.into())).await.unwrap();
         self.finish(seat.into(), RequestHash::NONE).await
     }
+
+    /// Books this seat with an early record, and the next one with a group commit.
+    async fn book_early_and_late(&self, seat: u8) {
+        assert_eq!(self.book(seat).await, "early");
+        let next = seat + 1;
+        self.postgres
+            .prepare(transaction(next.into()), take_seat(next.into()))
+            .await
+            .unwrap();
+        assert_eq!(self.finish(next.into(), RequestHash::NONE).await, "late");
+    }
 }
 
 /// Stops the clock, so that records do not age on a busy machine. A blocking task keeps tokio from advancing it, until the guard is dropped.
@@ -306,7 +317,8 @@ async fn an_early_record_waits_for_a_concurrent_journal_update() {
     let (service, _clock) = (Service::start(&world).await, freeze_clock());
     let mut other = connect(&world.url).await;
     let changing = other.transaction().await.unwrap();
-    let change = "update unanimo_participants set position = position + 1 where is_confirmed returning pg_backend_pid()";
+    let change = "update unanimo_participants set position = position + 256, bucket = bucket + 1 \
+                  where is_confirmed returning pg_backend_pid()";
     let process: i32 = changing.query_one(change, &[]).await.unwrap().get(0);
     let waits =
         format!("select exists (select from pg_stat_activity where {process} = any(pg_blocking_pids(pid)))");
@@ -326,4 +338,57 @@ async fn the_operation_keeps_its_isolation_level_and_its_synchronous_commit() {
     service.run(1, Script::new(&[insert]).bytes()).await.unwrap();
     assert_eq!(service.finish(1, RequestHash::NONE).await, "early");
     assert_eq!(world.taken().await, [1]);
+}
+
+#[tokio::test]
+async fn a_journal_without_buckets_keeps_working() {
+    let world = World::new("early_unbucketed").await;
+    let create = "create table unanimo_participants (participant text collate \"C\" primary key, generation bigint not null, \
+                  position bigint not null, server_run bigint not null, is_confirmed boolean not null, cluster_identity text, \
+                  closed_below uuid)";
+    world.client.batch_execute(create).await.unwrap();
+    let (service, _clock) = (Service::start(&world).await, freeze_clock());
+    service.book_early_and_late(1).await;
+    assert_eq!(service.journal.sync().await.unwrap().position.0, 3);
+    let below = transaction(9);
+    service.journal.close_below(below).await.unwrap();
+    assert_eq!(
+        service.journal.find(transaction(1)).await.unwrap(),
+        Lookup::Closed { below }
+    );
+}
+
+/// The server settles on a plan after five executions, here while the table has a single page.
+#[tokio::test]
+async fn cached_plans_skip_the_row_versions_that_an_old_snapshot_retains() {
+    let world = World::new("early_snapshot").await;
+    let dump = connect(&world.url).await;
+    let (service, _clock) = (Service::start(&world).await, freeze_clock());
+    let count_blocks = "create table blocks (fetched bigint);
+        create function count_blocks() returns trigger language plpgsql as $$ begin
+            assert current_setting('jit') = 'off';
+            insert into blocks values (tg_argv[0]::int * pg_stat_get_xact_blocks_fetched(tg_relid)); return null; end $$;
+        create trigger before_update before update on unanimo_participants execute function count_blocks('-1');
+        create trigger after_update after update on unanimo_participants execute function count_blocks('1');
+        alter table unanimo_participants set (autovacuum_enabled = off); analyze unanimo_participants";
+    world.client.batch_execute(count_blocks).await.unwrap();
+    for round in 0..8 {
+        service.book_early_and_late(2 * round + 1).await;
+    }
+    dump.batch_execute("begin isolation level repeatable read; select 1")
+        .await
+        .unwrap();
+    let add_versions = "set enable_seqscan = off; set jit = off; do $$ begin for step in 1..5000 loop
+        update unanimo_participants set position = position + 256, bucket = step
+            where participant = 'test/early_snapshot' and bucket = step - 1;
+        end loop; end $$; delete from blocks";
+    world.client.batch_execute(add_versions).await.unwrap();
+    wait_until(&world, "select max(bucket) = 5000 from unanimo_participants").await;
+    service.book_early_and_late(21).await;
+    let fetched = world
+        .client
+        .query_one("select sum(fetched)::int from blocks", &[])
+        .await;
+    let fetched: i32 = fetched.unwrap().get(0);
+    assert!((1..20).contains(&fetched), "{fetched} blocks");
 }

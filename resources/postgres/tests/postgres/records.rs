@@ -10,7 +10,7 @@ use local_processes::PostgresServer;
 use tokio::time::{Instant, sleep};
 use unanimo_core::RequestHash;
 use unanimo_participant::shared_journal::{Lookup, Promise};
-use unanimo_participant::{Bytes, Preparation, ResourceManager};
+use unanimo_participant::{Bytes, Preparation, ResourceError, ResourceManager};
 use unanimo_postgres::{BoxError, Sql, Vote};
 
 use crate::absent_standby::AbsentStandby;
@@ -69,17 +69,22 @@ async fn a_promise_is_recorded_despite_a_concurrent_journal_update() {
 
     let mut other = connect(&world.url).await;
     let changing = other.transaction().await.unwrap();
-    let change = "update unanimo_participants set position = position + 1 where is_confirmed returning pg_backend_pid()";
+    let change = "update unanimo_participants set position = position + 256, bucket = bucket + 1 \
+                  where is_confirmed returning pg_backend_pid()";
     let process: i32 = changing.query_one(change, &[]).await.unwrap().get(0);
     let promising = tokio::spawn(async move {
         let promise = journal.promise(transaction(1), RequestHash::NONE, "record".into());
-        promise.await
+        // Unlike a promise, a sync does not retry if it misses the row.
+        join(promise, journal.sync()).await
     });
-    let waits =
-        format!("select exists (select from pg_stat_activity where {process} = any(pg_blocking_pids(pid)))");
-    world.wait_until(&waits).await;
+    let both_wait = format!(
+        "with first as (select pid from pg_stat_activity where {process} = any(pg_blocking_pids(pid))) \
+         select count(*) = 2 from pg_stat_activity where pg_blocking_pids(pid) && (array(table first) || {process})"
+    );
+    world.wait_until(&both_wait).await;
     changing.commit().await.unwrap();
-    let promised = promising.await.unwrap();
+    let (promised, synced) = promising.await.unwrap();
+    synced.unwrap();
     assert!(matches!(promised, Ok(Promise::Yes(_))), "{promised:?}");
 }
 
@@ -355,4 +360,27 @@ async fn blocked_lookups_leave_connections_for_commits() {
         (found, ..) = select_all((2..9).map(|number| journal.find(transaction(number)))) => panic!("a lookup ended first: {found:?}"),
         committed = service.commit(transaction(1), Bytes::new()) => committed.unwrap(),
     };
+}
+
+#[tokio::test]
+async fn concurrent_syncs_share_a_forced_write() {
+    let world = World::new("shared_syncs").await;
+    let mut options = world.options();
+    options.shares_journal = true;
+    let journal = journal_of(&world.start_with(options).await).await;
+    let synced = join_all((0..5).map(async |_| journal.sync().await.unwrap().position.0)).await;
+    assert_eq!(synced, [1, 2, 2, 2, 2]);
+}
+
+#[tokio::test]
+async fn a_restored_table_without_buckets_stops_the_process() {
+    let world = World::new("lost_buckets").await;
+    let mut options = world.options();
+    options.shares_journal = true;
+    let journal = journal_of(&world.start_with(options).await).await;
+    let restore = "alter table unanimo_participants drop bucket";
+    world.client.batch_execute(restore).await.unwrap();
+    let error = journal.heartbeat("127.0.0.1:1").await.unwrap_err();
+    assert!(matches!(error, ResourceError::Failed { .. }), "{error}");
+    assert!(error.to_string().contains("restart the process"), "{error}");
 }

@@ -1,0 +1,84 @@
+//! Queries for the state of one transaction. The first column of each row names the query that has returned it.
+
+use unanimo_participant::TransactionId;
+
+use super::tables::{LIVENESS_TIMEOUT, began_here, own_row, select_prepared};
+use crate::marks;
+use crate::names::{Names, literal};
+
+/// Returns a row `locked` if the branch is running or prepared. Otherwise holds a shared lock until its SQL transaction ends; meanwhile a
+/// Prepare of that branch retries, and a join is refused as busy.
+pub(crate) fn probe(names: &Names, transaction: TransactionId) -> String {
+    let key = names.lock_key(transaction).cast_signed();
+    format!("select 'locked' where not pg_try_advisory_xact_lock_shared('{key}')")
+}
+
+/// Reads the state of a transaction without the system views of [`find`], which are slow to plan. Inconclusive if the first row is that of
+/// the [`probe`].
+pub(crate) fn find_unlocked(names: &Names, transaction: TransactionId) -> String {
+    let (probe, stored) = (probe(names, transaction), select_stored(names, transaction));
+    marks::reading(&format!(
+        "set transaction isolation level read committed; {probe}; {stored}"
+    ))
+}
+
+/// Reads the state of a transaction. Looks for a prepared transaction first, so that the later queries see its effects if it has already
+/// ended. Reads `pg_locks` only if the branch is locked, because that view copies all locks of the server.
+pub(crate) fn find(names: &Names, transaction: TransactionId) -> String {
+    let key = names.lock_key(transaction);
+    let (high, low) = ((key >> 32) as u32, key as u32);
+    // Runs a second time after the query for the lock's holder. That query finds only sessions, so it misses a transaction that has been
+    // prepared in the meantime.
+    let is_prepared = select_prepared(names, transaction);
+    let (probe, stored) = (probe(names, transaction), select_stored(names, transaction));
+    marks::reading(&format!(
+        "set transaction isolation level read committed; {is_prepared}; \
+         select 'held', pid, application_name from pg_locks join pg_stat_activity using (pid) \
+         where exists ({probe}) and mode = 'ExclusiveLock' \
+         and locktype = 'advisory' and classid = '{high}'::oid and objid = '{low}'::oid and objsubid = 1 and granted \
+         and database = (select oid from pg_database where datname = current_database()); {is_prepared}; {stored}"
+    ))
+}
+
+/// The queries of [`find`] that show a prepared transaction with its record, in the same order. Any other result is inconclusive, because
+/// the transaction may have committed, and only its mark shows that.
+pub(crate) fn find_promise(names: &Names, transaction: TransactionId) -> String {
+    let is_prepared = select_prepared(names, transaction);
+    let (promise, journal) = (select_promise(names, transaction), select_journal(names));
+    format!("set transaction isolation level read committed; {is_prepared}; {promise}; {journal}")
+}
+
+/// Reads the record before the mark, because a record is deleted only after its commit.
+fn select_stored(names: &Names, transaction: TransactionId) -> String {
+    let participant = literal(&names.owner());
+    let (promise, journal) = (select_promise(names, transaction), select_journal(names));
+    format!(
+        "{promise}; select 'mark', request from unanimo_marks \
+         where participant = {participant} and transaction = '{transaction}'; {journal}"
+    )
+}
+
+fn select_promise(names: &Names, transaction: TransactionId) -> String {
+    let participant = literal(&names.owner());
+    format!(
+        "select 'promise', position, encode(record, 'hex') from unanimo_promises \
+         where participant = {participant} and transaction = '{transaction}'"
+    )
+}
+
+fn select_journal(names: &Names) -> String {
+    let (own_row, began_here) = (own_row(names), began_here());
+    format!(
+        "select 'journal', generation, is_confirmed and {began_here}, closed_below from unanimo_participants where {own_row}"
+    )
+}
+
+/// Reads the address of a process, and whether a later process has the same address. Returns no row if the process is dead.
+pub(crate) fn address_of(names: &Names, process: &str) -> String {
+    let (participant, process) = (literal(&names.owner()), literal(process));
+    format!(
+        "select address, exists (select from unanimo_processes later where later.participant = {participant} \
+         and later.address = holder.address and later.seen > holder.seen) from unanimo_processes holder \
+         where participant = {participant} and process = {process} and seen > now() - {LIVENESS_TIMEOUT}"
+    )
+}
