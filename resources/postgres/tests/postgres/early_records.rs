@@ -99,6 +99,25 @@ async fn a_slow_operation_records_its_promise_again() {
     assert_eq!(service.finish(1, RequestHash::NONE).await, "late");
 }
 
+/// The branch holds row locks meanwhile.
+#[tokio::test]
+async fn a_slow_operation_leaves_other_unused_records_to_the_clean_up() {
+    let world = World::new("early_own").await;
+    let (service, _clock) = (Service::start(&world).await, freeze_clock());
+    service.run(1, take_seat(1)).await.unwrap();
+    service
+        .run(2, Script::new(&["select 1 / 0"]).bytes())
+        .await
+        .unwrap();
+    advance(Duration::from_millis(11)).await;
+    let promised = service
+        .journal
+        .promise(transaction(1), RequestHash::NONE, "late".into());
+    assert!(matches!(promised.await, Ok(Promise::Yes(_))));
+    let unused = service.journal.find(transaction(2)).await;
+    assert!(matches!(unused, Ok(Lookup::Unprepared { .. })), "{unused:?}");
+}
+
 #[tokio::test]
 async fn a_slow_operation_whose_promise_is_refused_leaves_no_record() {
     let world = World::new("early_refused").await;

@@ -320,6 +320,14 @@ async fn a_lookup_reads_the_servers_locks_only_for_a_locked_branch() {
         row.unwrap().get::<_, bool>(0)
     };
     assert_eq!(journal.find(transaction(1)).await.unwrap(), Lookup::Nothing);
+    // A record without a prepared transaction takes the full query.
+    let record = format!(
+        "insert into unanimo_promises values ('test/lock_probe', '{}', 0, '')",
+        transaction(2)
+    );
+    world.client.batch_execute(&record).await.unwrap();
+    let found = journal.find(transaction(2)).await;
+    assert!(matches!(found, Ok(Lookup::Unprepared { .. })), "{found:?}");
     assert!(!is_read().await);
     journal.lock(transaction(1)).await.unwrap();
     assert_eq!(
@@ -355,10 +363,16 @@ async fn blocked_lookups_leave_connections_for_commits() {
     assert!(matches!(promise.await, Ok(Promise::Yes(_))));
     let block = "begin; lock table unanimo_participants";
     world.client.batch_execute(block).await.unwrap();
+    let committing = async {
+        // The first query of a lookup does not block, so an earlier commit would get a connection even without the bulkhead.
+        let is_blocked = "select exists (select from pg_locks where relation = 'unanimo_participants'::regclass and not granted)";
+        world.wait_until(is_blocked).await;
+        service.commit(transaction(1), Bytes::new()).await
+    };
     tokio::select! {
         biased;
         (found, ..) = select_all((2..9).map(|number| journal.find(transaction(number)))) => panic!("a lookup ended first: {found:?}"),
-        committed = service.commit(transaction(1), Bytes::new()) => committed.unwrap(),
+        committed = committing => committed.unwrap(),
     };
 }
 

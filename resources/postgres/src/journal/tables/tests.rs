@@ -25,11 +25,16 @@ fn transaction(number: u128) -> TransactionId {
 async fn start(folder: &tempfile::TempDir) -> (PostgresServer, Client) {
     let settings = [("max_prepared_transactions", "2"), ("autovacuum", "off")];
     let server = PostgresServer::start(&folder.path().join("server"), &settings).unwrap();
+    let client = connect(&server).await;
+    (server, client)
+}
+
+async fn connect(server: &PostgresServer) -> Client {
     let (client, connection) = tokio_postgres::connect(&server.url("postgres"), NoTls)
         .await
         .unwrap();
     tokio::spawn(connection);
-    (server, client)
+    client
 }
 
 async fn prepare(client: &Client, identifier: &str) {
@@ -102,16 +107,7 @@ async fn the_record_of_a_prepared_transaction_or_of_another_generation_is_not_de
     let names = names();
     let [prepared, retried, aborted] = [1, 2, 3].map(transaction);
     prepare(&client, &names.prepared(prepared, Incarnation::SHARED)).await;
-    let begin = format!(
-        "{PROMISES}; {PARTICIPANTS}; {} returning generation",
-        begin_generation(&names, None)
-    );
-    let current: u64 = first_column(&client, &begin)
-        .await
-        .pop()
-        .unwrap()
-        .parse()
-        .unwrap();
+    let current = start_journal(&client, &names).await;
     for (transaction, generation) in [(prepared, current), (retried, current - 1), (aborted, current)] {
         let insert = format!(
             "insert into unanimo_promises values ({}, '{transaction}', 7, '')",
@@ -261,5 +257,29 @@ async fn processes_with_and_without_buckets_share_one_row_after_the_upgrade() {
     assert_eq!(
         first_column(&client, "select position from unanimo_participants").await,
         ["1200"]
+    );
+}
+
+#[tokio::test]
+async fn concurrent_first_generations_insert_one_row() {
+    let folder = tempfile::tempdir().unwrap();
+    let (server, first) = start(&folder).await;
+    first.batch_execute(PARTICIPANTS).await.unwrap();
+    let begin = begin_generation(&names(), None);
+    // The second process cannot see the row until it has left the first bucket.
+    let uncommitted = format!("begin; {begin}; update unanimo_participants set bucket = 1");
+    first.batch_execute(&uncommitted).await.unwrap();
+    let second = connect(&server).await;
+    let second = tokio::spawn(async move { second.batch_execute(&begin).await });
+    while !second.is_finished()
+        && first_column(&first, "select 1 from pg_locks where not granted")
+            .await
+            .is_empty()
+    {}
+    first.batch_execute("commit").await.unwrap();
+    second.await.unwrap().unwrap();
+    assert_eq!(
+        first_column(&first, "select bucket from unanimo_participants").await,
+        ["1"]
     );
 }
