@@ -60,6 +60,7 @@ mod replication;
 mod reservation;
 mod reservation_table;
 mod row_key;
+mod scope;
 mod server;
 
 pub use branch::operation::Queries;

@@ -4,6 +4,8 @@
 //! server keeps every version of the row, and a lookup visits all versions with the same key. So the key includes a *bucket* that advances
 //! with the position, and statements read only the highest bucket. It is still a single row, whose lock orders all writes.
 
+use crate::scope::Scope;
+
 /// Positions per bucket. Within a bucket most updates leave the index alone (heap-only tuples).
 const BUCKET_POSITIONS: u32 = 256;
 
@@ -15,11 +17,12 @@ pub(crate) const HAS_BUCKETS: &str =
 pub(crate) const ADD_BUCKETS: &str = "begin; set local lock_timeout = '1s'; alter table unanimo_participants \
      add bucket bigint not null default 0, drop constraint unanimo_participants_pkey, add primary key (participant, bucket); commit";
 
-/// Settings for prepared statements on the row, with the scope `session` or `local`. A plan that was made while the table was small would
-/// otherwise scan all versions. The server ignores a new index until older transactions have ended, and the cost of a disabled scan would
-/// then trigger JIT compilation for every statement.
-pub(crate) fn use_index(scope: &str) -> String {
-    format!("set {scope} enable_seqscan = off; set {scope} jit = off")
+/// Settings for prepared statements on the row. A plan that was made while the table was small would otherwise scan all versions. The
+/// server ignores a new index until older transactions have ended, and the cost of a disabled scan would then trigger JIT compilation for
+/// every statement.
+pub(crate) fn use_index(scope: Scope) -> String {
+    let set = scope.command();
+    format!("{set} enable_seqscan = off; {set} jit = off")
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

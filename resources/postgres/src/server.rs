@@ -22,6 +22,7 @@ use crate::connections::target::ConnectionError;
 use crate::marks;
 use crate::names::{Incarnation, Names, literal};
 use crate::row_key::use_index;
+use crate::scope::Scope;
 
 /// Timeout of a statement. It is long, because a commit waits for the disk and the synchronous standbys. After a timeout the server may
 /// still complete the statement, so the next attempt has to look for its effect.
@@ -282,7 +283,7 @@ impl Server {
     ) -> Result<Rows, ResourceError> {
         let lease = Self::take(&self.for_records).await?;
         if lease.is_new && !lease.is_pooled {
-            configure(&lease, &use_index("session")).await?;
+            configure(&lease, &use_index(Scope::Session)).await?;
         }
         let querying = async {
             if lease.is_pooled {

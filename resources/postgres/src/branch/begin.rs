@@ -9,7 +9,7 @@ use unanimo_core::Position;
 use unanimo_participant::TransactionId;
 
 use super::session::{Session, explain_error};
-use super::settings::{Scope, SessionSettings};
+use super::settings::SessionSettings;
 use crate::connections::driver::{BoxError, Cause, Driver};
 use crate::connections::failure::Failure;
 use crate::connections::pool::Lease;
@@ -18,6 +18,7 @@ use crate::journal::tables;
 use crate::marks::SETTING;
 use crate::names::Names;
 use crate::row_key::use_index;
+use crate::scope::Scope;
 
 /// A connection that is about to begin an SQL transaction.
 pub(crate) struct SessionStart<D: Driver> {
@@ -94,7 +95,7 @@ impl<D: Driver> SessionStart<D> {
             .await?;
         let insert = tables::insert_early_record(names, announcement);
         let lock = tables::HAND_OVER_LOCK.with::<D>(lease, &[key, &id]).await?;
-        let use_index = use_index("local");
+        let use_index = use_index(Scope::Transaction);
         // The user's default isolation level is for operations: concurrent records would get serialisation failures.
         let all =
             format!("begin isolation level read committed; {use_index}; {insert}; commit; begin; {lock}");

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use crate::connections::target::CLIENT_CHECK;
 use crate::names::literal;
+use crate::scope::Scope;
 
 /// The timeouts of a session.
 #[derive(Clone, Copy, Debug)]
@@ -17,22 +18,10 @@ pub(crate) struct SessionSettings {
     pub(crate) checks_client: bool,
 }
 
-/// The lifetime of the settings.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum Scope {
-    /// For all transactions of a connection.
-    Session,
-    /// For one transaction, because a pooler may run the next one in another session.
-    Transaction,
-}
-
 impl SessionSettings {
     /// The statements that set these timeouts, and the session's `application_name`.
     pub(crate) fn to_sql(self, scope: Scope, application: &str) -> String {
-        let set = match scope {
-            Scope::Session => "set",
-            Scope::Transaction => "set local",
-        };
+        let set = scope.command();
         let (name, value) = CLIENT_CHECK;
         let check = match self.checks_client {
             true => format!("; {set} {name} = {value}"),

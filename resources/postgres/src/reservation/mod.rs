@@ -160,8 +160,11 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
 
     async fn reserve(&self, transaction: TransactionId, bytes: &[u8]) -> Result<Preparation, ResourceError> {
         let database = &self.database;
-        // A malformed operation also locks the branch, because a later version of the service may have promised it.
-        let request = Self::read(bytes);
+        // With a shared journal a malformed operation also locks the branch, because a later version of the service may have promised it.
+        let request = match Self::read(bytes).map_err(|error| format!("malformed operation: {error}")) {
+            Err(reason) if !database.shares_journal() => return Ok(no(reason)),
+            request => request,
+        };
         let deadline = database.sessions().deadline();
         let Some((mut session, call)) = database.sessions().begin(transaction, deadline).await? else {
             return Ok(no(format!("{BUSY} all database connections are in use")));
@@ -174,7 +177,7 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
                 Ok(Request::Holds(holds)) => {
                     self.promise_holds(session.connection(), transaction, holds).await
                 }
-                Err(error) => Ok(Vote::no(format!("malformed operation: {error}"))),
+                Err(reason) => Ok(Vote::no(reason.clone())),
             }
         };
         let voted = timeout_at(deadline, reserving).await;
