@@ -62,8 +62,9 @@ static DELETE_ALL: Statement =
     Statement::new("delete from unanimo_inbox_offsets where consumer = $1 and log = $2");
 
 /// Disables sequential scans: a plan that was cached while the table was small would scan the rows of all partitions, until the next
-/// `analyze`.
-const POSTGRES_WITHOUT_SCAN: &str = "set local enable_seqscan = off";
+/// `analyze`. Disables JIT compilation, which the cost of a disabled scan would trigger while the index is unusable.
+const POSTGRES_WITHOUT_SCAN: &str =
+    "select set_config('enable_seqscan', 'off', true), set_config('jit', 'off', true)";
 
 const POSTGRES_COMPACT: &str = "delete from unanimo_inbox_offsets where consumer = $1 and log = $2 \
      and next_offset > $3 and next_offset <= $4";
