@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bench::program_comparison::MIN_PAIRS;
 use bench::single_point::SinglePoint;
-use bench::{BankConfig, DatabaseUrl, MAX_MEMBERS, PaymentMode, PoolSizes, Size, Storage};
+use bench::{AdapterSettings, BankConfig, DatabaseUrl, MAX_MEMBERS, PaymentMode, Size, Storage};
 use clap::{ArgGroup, Args, Parser, Subcommand};
 use unanimo_core::{ClusterId, ParticipantId};
 
@@ -25,7 +25,7 @@ pub(crate) struct Arguments {
     #[arg(long, value_name = "STORAGE", default_value = "journal")]
     pub(crate) bank: Storage,
     #[command(flatten)]
-    pub(crate) pools: PoolSizes,
+    pub(crate) adapter: AdapterSettings,
     /// Use TLS on all connections. By default TLS is used only to compare it with plain text.
     #[arg(long, conflicts_with = "against")]
     pub(crate) tls: bool,
@@ -105,7 +105,7 @@ pub(crate) struct Bank {
     #[arg(long)]
     mariadb: Option<String>,
     #[command(flatten)]
-    pools: PoolSizes,
+    adapter: AdapterSettings,
 }
 
 impl From<Bank> for BankConfig {
@@ -120,7 +120,7 @@ impl From<Bank> for BankConfig {
             data: bank.data,
             certificates: bank.certificates,
             database: postgres.or(mariadb),
-            pools: bank.pools,
+            adapter: bank.adapter,
         }
     }
 }

@@ -22,15 +22,18 @@ pub enum Storage {
     MariaDb,
 }
 
-/// Maximum connections of a bank to its database server. `None` selects the library's default.
+/// How a bank uses its database server. `None` selects the default.
 #[derive(Args, Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct PoolSizes {
+pub struct AdapterSettings {
     /// With a database: maximum connections of each bank for operations.
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..))]
     pub connections: Option<u16>,
     /// With a database: maximum connections of each bank for commits and aborts.
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..))]
     pub finishing_connections: Option<u16>,
+    /// With MariaDB: how long a confirm waits for a group commit; 0 disables it. Default 10.
+    #[arg(long, value_name = "MILLISECONDS")]
+    pub confirm_linger_ms: Option<u16>,
 }
 
 /// The connection string of a bank's server.
@@ -98,21 +101,22 @@ impl Storage {
     }
 }
 
-impl PoolSizes {
-    /// The command-line arguments that set these sizes.
+impl AdapterSettings {
+    /// The command-line arguments for these settings.
     pub(crate) fn arguments(self) -> impl Iterator<Item = String> {
-        let sizes = [
+        let values = [
             ("--connections", self.connections),
             ("--finishing-connections", self.finishing_connections),
+            ("--confirm-linger-ms", self.confirm_linger_ms),
         ];
-        let set = sizes
+        let set = values
             .into_iter()
-            .filter_map(|(name, size)| Some([name.to_owned(), size?.to_string()]));
+            .filter_map(|(name, value)| Some([name.to_owned(), value?.to_string()]));
         set.flatten()
     }
 
     /// Overrides a resource manager's pool sizes with those that are set here.
-    pub(crate) fn set(self, connections: &mut usize, finishing_connections: &mut usize) {
+    pub(crate) fn set_pool_sizes(self, connections: &mut usize, finishing_connections: &mut usize) {
         if let Some(size) = self.connections {
             *connections = size.into();
         }
@@ -147,21 +151,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_bank_gets_the_pool_sizes_of_the_command_line() {
-        for sizes in [
-            PoolSizes::default(),
-            PoolSizes {
+    fn a_bank_gets_the_settings_of_the_command_line() {
+        for settings in [
+            AdapterSettings::default(),
+            AdapterSettings {
                 connections: Some(32),
                 finishing_connections: Some(16),
+                confirm_linger_ms: Some(0),
             },
         ] {
-            let command = PoolSizes::augment_args(Command::new("bank").no_binary_name(true));
-            let matches = command.try_get_matches_from(sizes.arguments()).unwrap();
-            assert_eq!(PoolSizes::from_arg_matches(&matches).unwrap(), sizes);
+            let command = AdapterSettings::augment_args(Command::new("bank").no_binary_name(true));
+            let matches = command.try_get_matches_from(settings.arguments()).unwrap();
+            assert_eq!(AdapterSettings::from_arg_matches(&matches).unwrap(), settings);
             let (mut operations, mut finishing) = (1, 2);
-            sizes.set(&mut operations, &mut finishing);
-            assert_eq!(operations, usize::from(sizes.connections.unwrap_or(1)));
-            assert_eq!(finishing, usize::from(sizes.finishing_connections.unwrap_or(2)));
+            settings.set_pool_sizes(&mut operations, &mut finishing);
+            assert_eq!(operations, usize::from(settings.connections.unwrap_or(1)));
+            assert_eq!(
+                finishing,
+                usize::from(settings.finishing_connections.unwrap_or(2))
+            );
         }
     }
 }

@@ -26,7 +26,7 @@ pub use bank::{BankConfig, ServingError, serve as serve_bank};
 pub use cluster::coordinator::{CoordinatorError, serve as serve_coordinator};
 pub use cluster::testbed::TestbedError;
 pub use cluster::world::{ClusterSettings, MAX_MEMBERS, Size};
-pub use databases::{DatabaseUrl, PoolSizes, Storage};
+pub use databases::{AdapterSettings, DatabaseUrl, Storage};
 pub use experiments::interleaving::MembersTurn;
 pub use experiments::leader_kill::{Kill, LeaderKills};
 pub use experiments::point::{Point, PointResult, Turns};

@@ -73,7 +73,7 @@ async fn run(arguments: Arguments) -> Result<(), AnyError> {
         folder: folder_on_disk(arguments.data.as_deref(), &executable)?,
         executable,
         storage: arguments.bank,
-        pools: arguments.pools,
+        adapter: arguments.adapter,
         tls: arguments.tls,
     };
     let progress = |message: &str| drop(writeln!(io::stderr(), "bench: {message}"));
@@ -89,7 +89,7 @@ async fn run(arguments: Arguments) -> Result<(), AnyError> {
             this: settings.executable,
             folder: settings.folder,
             storage: settings.storage,
-            pools: settings.pools,
+            adapter: settings.adapter,
             one,
             pairs: arguments.pairs,
         };

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 use tokio::process::Command;
 
-use crate::databases::{PoolSizes, Storage};
+use crate::databases::{AdapterSettings, Storage};
 use crate::ratio::{Ratio, write_ratios};
 use crate::single_point::SinglePoint;
 
@@ -30,8 +30,8 @@ pub struct Comparison {
     pub folder: PathBuf,
     /// Where the banks keep their accounts.
     pub storage: Storage,
-    /// The connections of each bank to its database.
-    pub pools: PoolSizes,
+    /// How each bank uses its database.
+    pub adapter: AdapterSettings,
     /// The point that both builds measure.
     pub one: SinglePoint,
     /// Number of pairs.
@@ -175,7 +175,7 @@ impl Comparison {
             command.args(["--bank", self.storage.name()]);
         }
         let output = command
-            .args(self.pools.arguments())
+            .args(self.adapter.arguments())
             .args(["--json", "--only", mode.name()])
             .args(["--in-flight", &in_flight.to_string()])
             .args(["--members", &size.members.to_string()])
@@ -274,7 +274,7 @@ mod tests {
             this,
             folder: folder.to_owned(),
             storage: Storage::Journal,
-            pools: PoolSizes::default(),
+            adapter: AdapterSettings::default(),
             one: SinglePoint {
                 mode: PaymentMode::Unanimo,
                 in_flight: 16,

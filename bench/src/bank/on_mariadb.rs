@@ -1,6 +1,7 @@
 //! The bank on MariaDB. It makes a change either as a reservation within a Unanimo transaction, or in a plain SQL transaction.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use tonic::{Request, Response, Status};
 use unanimo_core::TransactionId;
@@ -13,7 +14,7 @@ use unanimo_participant::ParticipantOptions;
 
 use super::Change;
 use super::plain_sql::{Commit, PlainConnection, PlainConnections, REFUSED, failed};
-use crate::databases::PoolSizes;
+use crate::databases::AdapterSettings;
 use crate::wire::{self, bank_server};
 
 const SCHEMA: &str = "
@@ -25,6 +26,8 @@ const INSERT: &str = "insert into changes values (?, ?, ?)";
 const INSERT_CREDIT: &str = "insert into changes select ?, account, ? from accounts where account = ?";
 const DELETE: &str = "delete from changes where id = ?";
 
+const CONFIRM_LINGER_MS: u16 = 10;
+
 /// A bank whose accounts are in MariaDB. Clones share their state.
 #[derive(Clone)]
 pub(crate) struct MariaDbBank {
@@ -35,7 +38,9 @@ pub(crate) struct MariaDbBank {
 /// Runs the operation of a branch as a reservation. A debit changes the balance when it is reserved, and a credit when it is confirmed, so
 /// that no transaction can spend money from an undecided transaction. Either kind runs one `update` and one `insert` in total, like a plain
 /// change.
-pub(crate) struct AccountReservation;
+pub(crate) struct AccountReservation {
+    confirm_linger: Option<Duration>,
+}
 
 impl Reservation for AccountReservation {
     type Operation = Vec<u8>;
@@ -75,6 +80,10 @@ impl Reservation for AccountReservation {
         let id = sql.transaction().as_u128().to_be_bytes();
         Ok(sql.exec_drop(DELETE, (&id[..],)).await?)
     }
+
+    fn confirm_linger(&self) -> Option<Duration> {
+        self.confirm_linger
+    }
 }
 
 /// Changes the balance. False if there is no such account, or too little money.
@@ -103,15 +112,17 @@ impl MariaDbBank {
     pub(crate) async fn connect(
         url: &str,
         participant: &ParticipantOptions,
-        pools: PoolSizes,
+        adapter: AdapterSettings,
     ) -> Result<Self, ConnectError> {
         let mut options = MariaDbOptions::new(url, participant);
-        pools.set(&mut options.connections, &mut options.finishing_connections);
+        adapter.set_pool_sizes(&mut options.connections, &mut options.finishing_connections);
         let connections = options.connections + options.finishing_connections;
+        let linger_ms = adapter.confirm_linger_ms.unwrap_or(CONFIRM_LINGER_MS);
+        let confirm_linger = (linger_ms > 0).then(|| Duration::from_millis(linger_ms.into()));
         Ok(Self {
             accounts: MariaDb::connect_with(options)
                 .await?
-                .reservation(AccountReservation),
+                .reservation(AccountReservation { confirm_linger }),
             plain: Arc::new(PlainConnections::new(url, connections)),
         })
     }

@@ -11,7 +11,7 @@ use unanimo_postgres::{BoxError, ConnectError, Postgres, PostgresOptions, Sql, V
 
 use super::Change;
 use super::plain_sql::{Commit, PlainConnection, PlainConnections, REFUSED, failed};
-use crate::databases::PoolSizes;
+use crate::databases::AdapterSettings;
 use crate::wire::{self, bank_server};
 
 const SCHEMA: &str = "
@@ -32,10 +32,10 @@ impl PostgresBank {
     pub(crate) async fn connect(
         url: &str,
         participant: &ParticipantOptions,
-        pools: PoolSizes,
+        adapter: AdapterSettings,
     ) -> Result<Self, ConnectError> {
         let mut options = PostgresOptions::new(url, participant);
-        pools.set(&mut options.connections, &mut options.finishing_connections);
+        adapter.set_pool_sizes(&mut options.connections, &mut options.finishing_connections);
         let connections = options.connections + options.finishing_connections;
         Ok(Self {
             postgres: Postgres::connect_with(options).await?.operation_bytes(run),

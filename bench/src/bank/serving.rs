@@ -16,7 +16,7 @@ use unanimo_proto::transport::{Keepalive, SystemClock, TcpConnector};
 use unanimo_table::{Checkpointer, PackedTable, SledOptions, SledTable, Table, TableError, WriteBackTable};
 
 use super::{Bank, MariaDbBank, PostgresBank};
-use crate::databases::{DatabaseUrl, IN_FLIGHT, PoolSizes};
+use crate::databases::{AdapterSettings, DatabaseUrl, IN_FLIGHT};
 use crate::system::probe::Probe;
 use crate::system::syncs::Syncs;
 use crate::wire::bank_server::{self, BankServer};
@@ -39,8 +39,8 @@ pub struct BankConfig {
     pub certificates: Option<PathBuf>,
     /// The database server that holds the bank's accounts; `None` if they are in the data folder.
     pub database: Option<DatabaseUrl>,
-    /// The sizes of its connection pools.
-    pub pools: PoolSizes,
+    /// How it uses its database.
+    pub adapter: AdapterSettings,
 }
 
 /// A bank failed to start, or stopped.
@@ -108,7 +108,7 @@ pub async fn serve(config: BankConfig) -> Result<(), ServingError> {
     if let Some(DatabaseUrl::Postgres(url)) = &config.database {
         let mut options = ParticipantOptions::without_folder(cluster, name, listen, coordinators);
         options.in_flight = IN_FLIGHT;
-        let bank = PostgresBank::connect(url, &options, config.pools).await?;
+        let bank = PostgresBank::connect(url, &options, config.adapter).await?;
         let participant = Participant::start(config.start_options(options)?, bank.postgres.clone()).await?;
         return serve_with(listener, participant, bank, syncs).await;
     }
@@ -116,7 +116,7 @@ pub async fn serve(config: BankConfig) -> Result<(), ServingError> {
     let options = ParticipantOptions::new(cluster, name, listen, coordinators, folder);
     let parts = participant_parts(&config, &syncs)?;
     if let Some(DatabaseUrl::MariaDb(url)) = &config.database {
-        let bank = MariaDbBank::connect(url, &options, config.pools).await?;
+        let bank = MariaDbBank::connect(url, &options, config.adapter).await?;
         let options = config.start_options(options)?;
         let participant = Participant::start_with(options, parts, bank.accounts.clone()).await?;
         return serve_with(listener, participant, bank, syncs).await;

@@ -13,7 +13,7 @@ use serde::Serialize;
 use tempfile::TempDir;
 use thiserror::Error;
 
-use crate::databases::{DatabaseError, DatabaseServer, PoolSizes, Storage};
+use crate::databases::{AdapterSettings, DatabaseError, DatabaseServer, Storage};
 
 pub(crate) const CLUSTER: &str = "bench";
 /// The name of the load generator's process, in its certificate and in the results.
@@ -32,8 +32,8 @@ pub struct ClusterSettings {
     pub folder: PathBuf,
     /// Where the banks keep their accounts.
     pub storage: Storage,
-    /// The connections of each bank to its database.
-    pub pools: PoolSizes,
+    /// How each bank uses its database.
+    pub adapter: AdapterSettings,
     /// Whether all connections use TLS, not plain text.
     pub tls: bool,
 }
@@ -113,7 +113,7 @@ pub(crate) struct World {
     processes: Processes<Role>,
     /// One database server for each bank; empty if the banks use no database.
     databases: Vec<DatabaseServer>,
-    pools: PoolSizes,
+    adapter: AdapterSettings,
     addresses: Addresses,
     /// `None` if the cluster runs without TLS.
     certificates: Option<Certificates>,
@@ -163,7 +163,7 @@ impl World {
                 .storage
                 .start_servers(folder.path(), size.members)
                 .await?,
-            pools: settings.pools,
+            adapter: settings.adapter,
             addresses: Addresses { ports, size },
             certificates,
             folder,
@@ -252,7 +252,7 @@ impl World {
                 }
                 if let Some(server) = self.databases.get(usize::from(bank)) {
                     arguments.extend(server.arguments());
-                    arguments.extend(self.pools.arguments());
+                    arguments.extend(self.adapter.arguments());
                 }
                 arguments
             }

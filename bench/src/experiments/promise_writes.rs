@@ -14,7 +14,7 @@ use unanimo_postgres::tokio_postgres::{Client, NoTls, connect};
 use crate::ClusterSettings;
 use crate::bank::{Change, MariaDbBank, PostgresBank};
 use crate::cluster::world::{CLUSTER, new_folder};
-use crate::databases::{DatabaseServer, PoolSizes};
+use crate::databases::{AdapterSettings, DatabaseServer};
 
 /// The number of promises to make: high enough that the server's background writes, a few each second, add at most 1%.
 const PROMISES: u32 = 500;
@@ -47,11 +47,11 @@ async fn count_on_postgres(url: &str) -> Result<i64, BoxError> {
     );
     options.in_flight = PROMISES as usize;
     // Creates the tables first, so that their forced writes are not counted.
-    let bank = PostgresBank::connect(url, &options, PoolSizes::default()).await?;
+    let bank = PostgresBank::connect(url, &options, AdapterSettings::default()).await?;
     bank.open_accounts(PROMISES, 1).await?;
     drop(bank);
     let before = forced_writes(&client).await?;
-    let bank = PostgresBank::connect(url, &options, PoolSizes::default())
+    let bank = PostgresBank::connect(url, &options, AdapterSettings::default())
         .await?
         .postgres;
     let journal = bank
@@ -81,7 +81,7 @@ async fn count_on_mariadb(url: &str) -> Result<i64, BoxError> {
         [UNUSED_ADDRESS],
         "data",
     );
-    let bank = MariaDbBank::connect(url, &options, PoolSizes::default()).await?;
+    let bank = MariaDbBank::connect(url, &options, AdapterSettings::default()).await?;
     bank.open_accounts(PROMISES, 1).await?;
     let mut sql = Conn::from_url(url).await?;
     let mut forced_writes = async || {

@@ -21,17 +21,21 @@ pub struct DecisionQueue {
     connections: Semaphore,
     waiting: AtomicUsize,
     max_waiting: usize,
-    /// Notified when `waiting` falls to `max_waiting`.
+    /// Notified when `waiting` falls to `max_waiting` or below.
     drained: Notify,
 }
 
-/// Drop guard: counts a decision as waiting until its wait ends or is cancelled.
-struct WaitingDecision<'a>(&'a DecisionQueue);
+/// Drop guard: counts decisions as waiting until their wait ends or is cancelled.
+struct WaitingDecisions<'a> {
+    queue: &'a DecisionQueue,
+    count: usize,
+}
 
-impl Drop for WaitingDecision<'_> {
+impl Drop for WaitingDecisions<'_> {
     fn drop(&mut self) {
-        if self.0.waiting.fetch_sub(1, Ordering::SeqCst) - 1 == self.0.max_waiting {
-            self.0.drained.notify_waiters();
+        let before = self.queue.waiting.fetch_sub(self.count, Ordering::SeqCst);
+        if (before - self.count..before).contains(&self.queue.max_waiting) {
+            self.queue.drained.notify_waiters();
         }
     }
 }
@@ -54,8 +58,21 @@ impl DecisionQueue {
     ///
     /// Earlier decisions have occupied all connections for the whole time.
     pub async fn admit_decision(&self, within: Duration) -> Result<SemaphorePermit<'_>, ResourceError> {
-        self.waiting.fetch_add(1, Ordering::SeqCst);
-        let _waiting = WaitingDecision(self);
+        self.admit_batch(1, within).await
+    }
+
+    /// Like [`admit_decision`](Self::admit_decision), for `count` decisions that share a connection.
+    ///
+    /// # Errors
+    ///
+    /// As [`admit_decision`](Self::admit_decision).
+    pub async fn admit_batch(
+        &self,
+        count: usize,
+        within: Duration,
+    ) -> Result<SemaphorePermit<'_>, ResourceError> {
+        self.waiting.fetch_add(count, Ordering::SeqCst);
+        let _waiting = WaitingDecisions { queue: self, count };
         let acquired = timeout(within, self.connections.acquire()).await;
         acquired.ok().and_then(Result::ok).ok_or_else(backlog_error)
     }
@@ -111,6 +128,18 @@ mod tests {
             let (_, reserved) = tokio::join!(applying, reserving);
             assert_eq!(reserved, (is_admitted, seconds * SECOND), "{decisions} decisions");
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn each_decision_of_a_batch_counts_towards_the_backlog() {
+        let (queue, begun) = (DecisionQueue::new(1), Instant::now());
+        let _blocked = queue.admit_decision(SECOND).await.unwrap();
+        let reserving = async {
+            queue.admit_reservation(begun + 5 * SECOND).await.unwrap();
+            begun.elapsed()
+        };
+        let (_, waited) = tokio::join!(queue.admit_batch(9, SECOND), reserving);
+        assert_eq!(waited, SECOND);
     }
 
     #[tokio::test(start_paused = true)]

@@ -3,16 +3,17 @@
 
 use std::time::Duration;
 
-use metrics::{Gauge, Unit, describe_gauge, gauge};
+use metrics::{Gauge, Unit, counter, describe_counter, describe_gauge, gauge};
 use unanimo_participant::ParticipantId;
 
 const PROMISES: &str = "unanimo_mariadb_promises";
 const OLDEST: &str = "unanimo_mariadb_oldest_promise_seconds";
 const LOST: &str = "unanimo_mariadb_lost_promises";
 const REAPPEARED: &str = "unanimo_mariadb_reappeared_transactions";
+const GROUP_COMMITS: &str = "unanimo_mariadb_group_commits_total";
 
 #[cfg(test)]
-const ALL: [&str; 4] = [PROMISES, OLDEST, LOST, REAPPEARED];
+const ALL: [&str; 5] = [PROMISES, OLDEST, LOST, REAPPEARED, GROUP_COMMITS];
 
 /// The metrics of one participant.
 pub(crate) struct Metrics {
@@ -44,6 +45,11 @@ impl Metrics {
             Unit::Count,
             "Ended promises that have reappeared at the server. Anything but zero is an alarm."
         );
+        describe_counter!(
+            GROUP_COMMITS,
+            Unit::Count,
+            "Batches of confirms, by result. The confirms of a failed batch run again individually."
+        );
         let name = participant.to_string();
         let metrics = Self {
             promises: gauge!(PROMISES, "participant" => name.clone()),
@@ -66,6 +72,10 @@ impl Metrics {
         self.lost.set(lost as f64);
         self.reappeared.set(reappeared as f64);
     }
+}
+
+pub(crate) fn count_group_commit(participant: &ParticipantId, result: &'static str) {
+    counter!(GROUP_COMMITS, "participant" => participant.to_string(), "result" => result).increment(1);
 }
 
 #[cfg(test)]

@@ -1,17 +1,20 @@
 //! Reservations: a promise is an ordinary commit, whose effect the service confirms or cancels after the decision.
 
+mod batch_statements;
 mod cancelled_call;
+mod decision;
+mod group_commit;
 mod hold_table;
 mod holds;
 mod journal;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use mysql_async::Params;
 use serde::de::DeserializeOwned;
 use tokio::time::timeout_at;
-use unanimo_core::participant::must_apply;
 use unanimo_core::{BUSY, HoldId, Vote, holds_of};
 use unanimo_participant::shared_journal::SharedJournal;
 use unanimo_participant::{
@@ -19,14 +22,15 @@ use unanimo_participant::{
 };
 
 use crate::branch::branches::Branch;
+use crate::branch::confirm_priority::RunningReserve;
 use crate::branch::database::Database;
-use crate::connections::deadline::{TIMEOUT, try_with_timeout, with_timeout};
+use crate::connections::deadline::with_timeout;
 use crate::connections::failure::{BoxError, Failure};
-use crate::connections::session::{RELEASE_GUARD, ROLLBACK, Session, Start};
+use crate::connections::session::{RELEASE_GUARD, Start};
 use crate::connections::sql::Sql;
-use crate::journal::tables;
 use crate::names::Redo;
 use crate::table;
+use decision::End;
 pub use holds::Holds;
 use journal::ReservationJournal;
 
@@ -38,7 +42,8 @@ const MAX_CACHED_BYTES: usize = 4096;
 ///
 /// Each method runs in a separate SQL transaction, which also records that it has run: a committed method is never repeated, and an
 /// uncommitted one leaves no changes. Use an enum if there are several kinds of operations. If `reserve` makes a choice, such as a seat,
-/// it has to store the choice in a table of the service, with [`Sql::transaction`] as the key.
+/// it has to store the choice in a table of the service, with [`Sql::transaction`] as the key. With
+/// [`confirm_linger`](Self::confirm_linger), several confirms share an SQL transaction.
 pub trait Reservation: Send + Sync + 'static {
     /// An operation of a transaction, as initiators send it.
     type Operation: DeserializeOwned + Send + Sync;
@@ -89,6 +94,22 @@ pub trait Reservation: Send + Sync + 'static {
         sql: &mut Sql,
         operation: &Self::Operation,
     ) -> impl Future<Output = Result<(), BoxError>> + Send;
+
+    /// Enables group commit: a [`confirm`](Self::confirm) waits this long for others, and up to 16 share an SQL transaction and its forced
+    /// write. Choose a few milliseconds. The default, `None`, gives each its own SQL transaction.
+    ///
+    /// It suits a quick `confirm` on rows that are rarely contended, and a service that rarely refuses:
+    ///
+    /// - Effects become visible that much later, also to `reserve`. A final No ends the linger of this process, but not of others, and
+    ///   `reserve` then runs again.
+    /// - In a batch, `confirm` gets error 1205 instead of waiting for a lock. After any error the batch rolls back, and its confirms run
+    ///   again individually. A server with `innodb_rollback_on_timeout` gets no batches.
+    /// - A faulty `confirm` affects its whole batch. If it hangs, all wait. If it ends the SQL transaction, or hides a deadlock, as by
+    ///   converting the error to a string, all are set aside, and the process stops batching. If it commits, and a lost connection, a
+    ///   deadlock or a timeout follows, the retries repeat the committed confirms.
+    fn confirm_linger(&self) -> Option<Duration> {
+        None
+    }
 }
 
 /// The resource manager of a service with reservations. Clones share its connections.
@@ -114,16 +135,6 @@ enum Request<O> {
     Holds(BTreeSet<HoldId>),
 }
 
-/// The row of a reservation: its operation, and the number of its commits.
-type Row = (Option<Vec<u8>>, u32);
-
-/// What the decision does with a reservation.
-#[derive(Clone, Copy)]
-enum End {
-    Confirm,
-    Cancel,
-}
-
 impl<R: Reservation> Reservations<R> {
     pub(crate) fn new(database: Arc<Database>, service: R) -> Self {
         Self {
@@ -136,28 +147,24 @@ impl<R: Reservation> Reservations<R> {
         ReservationJournal::new(&self.database)
     }
 
-    /// Reserves ahead of a concurrent confirm, and again after that confirm if the first vote is a final No.
-    async fn reserve_with_priority(
-        &self,
-        transaction: TransactionId,
-        bytes: &Bytes,
-    ) -> Result<Preparation, ResourceError> {
-        let priority = self.database.confirm_priority();
-        let running = priority.begin_reserve();
-        let vote = self.reserve(transaction, bytes.clone()).await?;
-        let is_final_no = matches!(&vote, Preparation::No { reason } if !reason.starts_with(BUSY));
-        if is_final_no && priority.wait_for_overtaken(running).await {
-            return self.reserve(transaction, bytes.clone()).await;
+    /// Lets the deferred confirms finish if a reserve has ended with a final No. True if the reserve has to be retried.
+    async fn finish_overtaken(&self, refused: RunningReserve, reason: &str) -> bool {
+        if reason.starts_with(BUSY) {
+            return false;
         }
-        Ok(vote)
+        self.database.confirm_queue().flush();
+        self.database.confirm_priority().wait_for_overtaken(refused).await
     }
 
     async fn reserve(&self, transaction: TransactionId, bytes: Bytes) -> Result<Preparation, ResourceError> {
         let database = &self.database;
-        // A malformed operation also locks the branch, because a later version of the service may have promised it.
-        let request = Self::read(&bytes);
-        let deadline = database.deadline();
         let shares_journal = database.names().shares_journal;
+        // With a shared journal a malformed operation also locks the branch, because a later version of the service may have promised it.
+        let request = match Self::read(&bytes).map_err(|error| format!("malformed operation: {error}")) {
+            Err(reason) if !shares_journal => return Ok(Preparation::No { reason }),
+            request => request,
+        };
+        let deadline = database.deadline();
         let begun = match shares_journal {
             false => database.begin(transaction, Start::Early, deadline).await?,
             true => self.journal().begin_locked(transaction, deadline).await?,
@@ -172,7 +179,7 @@ impl<R: Reservation> Reservations<R> {
                 match &request {
                     Ok(Request::Operation(operation)) => self.service.reserve(&mut sql, operation).await,
                     Ok(Request::Holds(holds)) => self.promise_holds(&mut sql, holds).await,
-                    Err(error) => Ok(Vote::no(format!("malformed operation: {error}"))),
+                    Err(reason) => Ok(Vote::no(reason.clone())),
                 }
             };
             timeout_at(deadline, reserving).await
@@ -232,118 +239,6 @@ impl<R: Reservation> Reservations<R> {
         }
     }
 
-    /// Confirms a reservation of this run, whose operation is in memory, without reading its row first. Returns false if
-    /// another run has ended the reservation, it was removed by hand, or the connection failed, possibly after the commit.
-    async fn confirm(&self, transaction: TransactionId, operation: &[u8]) -> Result<bool, ResourceError> {
-        let database = &self.database;
-        let mut session = database.begin_finishing(Start::Early).await?;
-        let applied = self.apply(&session, transaction, End::Confirm, Some(operation));
-        let mut confirmed = with_timeout(applied).await?;
-        if confirmed.is_ok() {
-            let mark = table::mark(database.names(), transaction);
-            confirmed = with_timeout(session.commit(table::CONFIRM, mark)).await?;
-        }
-        let Err(failure) = confirmed else {
-            session.end();
-            return Ok(true);
-        };
-        // Rolled back immediately, to release the row locks for the next attempt.
-        database.roll_back(session, ROLLBACK).await?;
-        match failure {
-            // The caller then reads the reservation's row, which shows whether a commit without a reply took effect.
-            Failure::Lost(_) | Failure::Unavailable(_) => Ok(false),
-            failure => Err(failure.into()),
-        }
-    }
-
-    async fn cancel(&self, transaction: TransactionId) -> Result<(), ResourceError> {
-        let _permit = self.database.decision_queue().admit_decision(TIMEOUT).await?;
-        self.end(transaction, End::Cancel).await.map(drop)
-    }
-
-    /// Applies a decision. Idempotent. Returns false if there is no reservation.
-    async fn end(&self, transaction: TransactionId, end: End) -> Result<bool, ResourceError> {
-        let (mut session, found) = self.lock(transaction).await?;
-        if let (End::Cancel, Some((_, 1..))) = (end, &found) {
-            return Err(ResourceError::promise_lost(
-                "it is committed and cannot be cancelled",
-            ));
-        }
-        if let Some((operation, commits)) = &found
-            && must_apply(*commits > 0)
-        {
-            let applied = self.apply(&session, transaction, end, operation.as_deref());
-            if let Err(failure) = with_timeout(applied).await? {
-                // Rolled back immediately, to release the row locks for the next attempt.
-                self.database.roll_back(session, ROLLBACK).await?;
-                return Err(failure.into());
-            }
-        }
-        let key = table::key(self.database.names(), transaction);
-        match found {
-            Some(_) => try_with_timeout(session.commit(self.end_statement(end), key)).await?,
-            None => try_with_timeout(session.run("commit")).await?,
-        }
-        session.end();
-        // An earlier attempt may have cancelled the reservation with a commit that is not durable yet. A shared journal needs no flush: if
-        // a server crash brings the reservation back, any process can cancel it again.
-        if matches!((end, &found), (End::Cancel, None)) && !self.database.names().shares_journal {
-            self.database.flush().await?;
-        }
-        Ok(found.is_some())
-    }
-
-    /// The statement that records the end of a reservation in its row.
-    fn end_statement(&self, end: End) -> &'static str {
-        match (end, self.database.names().shares_journal) {
-            (End::Confirm, false) => table::COUNT_COMMIT,
-            (End::Cancel, false) => table::DELETE,
-            (End::Confirm, true) => tables::COMMIT,
-            (End::Cancel, true) => tables::CANCEL,
-        }
-    }
-
-    /// Begins an SQL transaction that locks the row of a reservation, and reads the row.
-    async fn lock(&self, transaction: TransactionId) -> Result<(Session, Option<Row>), ResourceError> {
-        let names = self.database.names();
-        let lock = match names.shares_journal {
-            false => table::LOCK,
-            true => tables::LOCK,
-        };
-        let key = table::key(names, transaction);
-        let (session, found) = self.database.finish_reading(Start::EarlyWith(lock, &key)).await?;
-        Ok((session, found.into_iter().next()))
-    }
-
-    /// Whether the stored operation of a reservation takes over holds.
-    async fn has_promised_holds(&self, transaction: TransactionId) -> Result<bool, ResourceError> {
-        let (session, found) = self.lock(transaction).await?;
-        try_with_timeout(session.run("commit")).await?;
-        session.end();
-        let operation = found.and_then(|(operation, _)| operation).unwrap_or_default();
-        Ok(holds_of(&operation).is_some())
-    }
-
-    async fn apply(
-        &self,
-        session: &Session,
-        transaction: TransactionId,
-        end: End,
-        operation: Option<&[u8]>,
-    ) -> Result<(), Failure> {
-        let request = Self::read(operation.unwrap_or_default()).map_err(unreadable)?;
-        let operation = match request {
-            Request::Operation(operation) => operation,
-            Request::Holds(holds) => return self.end_holds(session, transaction, &holds, end).await,
-        };
-        let mut sql = session.sql(transaction)?;
-        let applied = match end {
-            End::Confirm => self.service.confirm(&mut sql, &operation).await,
-            End::Cancel => self.service.cancel(&mut sql, &operation).await,
-        };
-        applied.map_err(Failure::of_operation)
-    }
-
     fn read(operation: &[u8]) -> Result<Request<R::Operation>, BoxError> {
         match holds_of(operation) {
             Some(holds) => Ok(Request::Holds(holds?)),
@@ -352,32 +247,32 @@ impl<R: Reservation> Reservations<R> {
     }
 }
 
-/// The failure for a stored operation that cannot be parsed. The caller retries, because a later version of the service may parse the
-/// operation.
-fn unreadable(error: BoxError) -> Failure {
-    Failure::Refused(format!("cannot read the reserved operation: {error}"))
-}
-
 impl<R: Reservation> ResourceManager for Reservations<R> {
     async fn prepare(
         &self,
         transaction: TransactionId,
         operation: Bytes,
     ) -> Result<Preparation, ResourceError> {
-        let vote = self.reserve_with_priority(transaction, &operation).await?;
-        if let Preparation::No { reason } = &vote
-            // Expired holds cannot be the reason for this No if the operation only takes over holds.
-            && matches!(Self::read(&operation), Ok(Request::Operation(_)))
-            && let Some(search) = self.make_room(reason).await
-        {
-            return Ok(match self.reserve(transaction, operation).await? {
-                Preparation::No { reason } => Preparation::No {
-                    reason: search.refusal(reason),
-                },
-                reserved => reserved,
-            });
+        let running = self.database.confirm_priority().begin_reserve();
+        let vote = self.reserve(transaction, operation.clone()).await?;
+        let Preparation::No { reason } = &vote else {
+            return Ok(vote);
+        };
+        let has_overtaken = self.finish_overtaken(running, reason).await;
+        // Expired holds cannot be the reason for this No if the operation only takes over holds.
+        let search = match matches!(Self::read(&operation), Ok(Request::Operation(_))) {
+            true => self.make_room(reason).await,
+            false => None,
+        };
+        if !has_overtaken && search.is_none() {
+            return Ok(vote);
         }
-        Ok(vote)
+        Ok(match (self.reserve(transaction, operation).await?, search) {
+            (Preparation::No { reason }, Some(search)) => Preparation::No {
+                reason: search.refusal(reason),
+            },
+            (vote, _) => vote,
+        })
     }
 
     async fn extend(&self, _: TransactionId, _: Bytes, _: Bytes) -> Result<Preparation, ResourceError> {
@@ -395,19 +290,13 @@ impl<R: Reservation> ResourceManager for Reservations<R> {
             let error = "unknown redo format: written by another resource manager or a later version";
             return Err(ResourceError::promise_lost(error));
         }
-        let _confirming = self.database.confirm_priority().begin_confirm().await;
-        let _permit = self.database.decision_queue().admit_decision(TIMEOUT).await?;
-        let branches = self.database.branches();
-        let is_confirmed = match branches.take_reserved(transaction) {
-            Some(operation) => self.confirm(transaction, &operation).await?,
-            None => false,
-        };
-        if !is_confirmed && !self.end(transaction, End::Confirm).await? {
-            branches.remove(transaction);
+        let is_confirmed = self.confirm(transaction).await?;
+        self.database.branches().remove(transaction);
+        self.database.confirm_queue().forget(transaction);
+        if !is_confirmed {
             let missing = "the server has no reservation for the transaction";
             return Err(ResourceError::promise_lost(missing));
         }
-        branches.remove(transaction);
         Ok(Durable::Already)
     }
 
@@ -484,6 +373,7 @@ impl<R: Reservation> ResourceManager for Reservations<R> {
             }
         }
         self.database.branches().remove(transaction);
+        self.database.confirm_queue().forget(transaction);
         Ok(())
     }
 

@@ -19,7 +19,7 @@ use unanimo_proto::transport::{Clock as _, SystemClock};
 use super::audit_locks::{AuditLocks, wait_for_cut};
 use super::bank::TRANSFER_TIMEOUT;
 use super::bank_request::BankRequest;
-use crate::{AccountId, Cents, Operation, Refusal};
+use crate::{AccountId, BankName, Cents, Operation, Refusal};
 
 /// How long a bank waits for its server, which may be restarting.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(60);
@@ -29,6 +29,8 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// bank.
 const AUDIT_TIMEOUT: Duration = Duration::from_secs(1);
 const AUDIT_RETRY_INTERVAL: Duration = Duration::from_millis(5);
+
+const CONFIRM_LINGER: Duration = Duration::from_millis(10);
 
 const AUDIT_LOCK_BUSY: &str = "busy: an audit holds the lock";
 const TRANSFERS_BUSY: &str = "busy: transfers are in flight";
@@ -56,8 +58,10 @@ impl MariaDbBank {
                 connected => break connected?,
             }
         };
+        // Only one bank uses group commit, so that the audit covers both ways to confirm.
+        let confirm_linger = (participant.name == BankName::North.participant()).then_some(CONFIRM_LINGER);
         Ok(Self {
-            reservations: server.reservation(Accounts),
+            reservations: server.reservation(Accounts { confirm_linger }),
             url: url.to_owned(),
             audits: Mutex::default(),
             audit_ended: Notify::new(),
@@ -200,7 +204,9 @@ impl ResourceManager for MariaDbBank {
 }
 
 /// The bank's operations on its tables.
-struct Accounts;
+struct Accounts {
+    confirm_linger: Option<Duration>,
+}
 
 impl Reservation for Accounts {
     /// A [`BankRequest`] in its own encoding.
@@ -239,6 +245,10 @@ impl Reservation for Accounts {
         sql.exec_drop(insert, (&transaction, debited, credited, amount))
             .await?;
         forget_transfer(sql, transaction).await
+    }
+
+    fn confirm_linger(&self) -> Option<Duration> {
+        self.confirm_linger
     }
 
     async fn cancel(&self, sql: &mut Sql, operation: &Vec<u8>) -> Result<(), BoxError> {
@@ -351,7 +361,6 @@ async fn available(sql: &mut Sql, account: AccountId) -> Result<Option<Cents>, B
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::BankName;
     use crate::database::{Database, Product};
 
     fn transaction(number: u64) -> TransactionId {

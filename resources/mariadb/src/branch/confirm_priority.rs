@@ -1,12 +1,14 @@
 //! Avoids a priority inversion at the server's log: a confirm yields to a lone reserve.
 //!
 //! The Commit of one transaction often shares a message with the Prepare of the next. In that order the reserve, for which an initiator
-//! waits, would queue behind the confirm's forced write. A deferred confirm blocks no reserve, because a reservation holds no locks. Under
-//! load nothing is deferred, because the server's group commit shares the forced writes.
+//! waits, would queue behind the confirm's forced write. A waiting confirm blocks no reserve, because a reservation holds no locks. Under
+//! load no confirm yields, because the server's group commit shares the forced writes.
 //!
 //! With a shared journal the confirm waits only for the reserve's statements, because the promise's commit is a separate call.
+//!
+//! A confirm is *deferred* if it yields, or lingers for a group commit. A refused reserve is retried after the deferred confirms.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tokio::sync::{Mutex, MutexGuard, watch};
@@ -16,7 +18,7 @@ use tokio::time::timeout;
 /// Maximum wait of a confirm for a reserve.
 const MAX_DEFERRAL: Duration = Duration::from_millis(2);
 
-/// Maximum wait of a refused reserve for the confirm that it has overtaken.
+/// Maximum wait of a refused reserve for the confirms that it has overtaken.
 const CONFIRM_TIMEOUT: Duration = Duration::from_millis(100);
 
 #[derive(Default)]
@@ -25,47 +27,91 @@ pub(crate) struct ConfirmPriority {
     reserves: watch::Sender<()>,
     /// Held by the one confirm that yields, until it has ended.
     yielding: Mutex<()>,
-    /// The number of confirms that have yielded.
-    yields: AtomicU64,
+    deferred: watch::Sender<Deferrals>,
+}
+
+/// The deferred confirms, numbered in arrival order.
+#[derive(Default)]
+struct Deferrals {
+    next: u64,
+    running: BTreeSet<u64>,
+}
+
+impl Deferrals {
+    fn count_ended(&self) -> u64 {
+        self.next - self.running.len() as u64
+    }
+}
+
+/// Drop guard of a deferred confirm.
+pub(crate) struct DeferredConfirm<'a> {
+    deferred: &'a watch::Sender<Deferrals>,
+    number: u64,
+    yielding: Option<MutexGuard<'a, ()>>,
+}
+
+impl Drop for DeferredConfirm<'_> {
+    fn drop(&mut self) {
+        self.deferred
+            .send_modify(|deferred| _ = deferred.running.remove(&self.number));
+    }
 }
 
 /// Drop guard of a running reserve.
 pub(crate) struct RunningReserve {
     running: watch::Receiver<()>,
-    /// The number of yields before the reserve began. None if a confirm that had yielded was still running.
-    earlier_yields: Option<u64>,
+    /// The number of deferred confirms that had ended when the reserve began.
+    ended_before: u64,
 }
 
 impl ConfirmPriority {
     pub(crate) fn begin_reserve(&self) -> RunningReserve {
-        let yields = self.yields.load(Ordering::Relaxed);
         RunningReserve {
             running: self.reserves.subscribe(),
-            earlier_yields: self.yielding.try_lock().is_ok().then_some(yields),
+            ended_before: self.deferred.borrow().count_ended(),
+        }
+    }
+
+    /// Counts a confirm as deferred. The caller keeps the result until the confirm has ended.
+    pub(crate) fn defer(&self) -> DeferredConfirm<'_> {
+        let mut number = 0;
+        self.deferred.send_modify(|deferred| {
+            number = deferred.next;
+            deferred.next += 1;
+            deferred.running.insert(number);
+        });
+        DeferredConfirm {
+            deferred: &self.deferred,
+            number,
+            yielding: None,
         }
     }
 
     /// Returns when a confirm may run. The caller keeps the result until the confirm has ended.
-    pub(crate) async fn begin_confirm(&self) -> Option<MutexGuard<'_, ()>> {
+    pub(crate) async fn begin_confirm(&self) -> Option<DeferredConfirm<'_>> {
         if self.reserves.receiver_count() > 1 {
             return None;
         }
-        let guard = self.yielding.try_lock().ok()?;
-        self.yields.fetch_add(1, Ordering::Relaxed);
+        let yielding = self.yielding.try_lock().ok()?;
+        let mut confirm = self.defer();
+        confirm.yielding = Some(yielding);
         // Lets the other calls of the same message begin.
         yield_now().await;
         if self.reserves.receiver_count() == 1 {
             let _ = timeout(MAX_DEFERRAL, self.reserves.closed()).await;
         }
-        Some(guard)
+        Some(confirm)
     }
 
-    /// Ends a refused reserve, and waits for a confirm that it may have overtaken. True if such a confirm has ended: the caller then
-    /// retries, because the reserve may depend on it, as a withdrawal does on a deposit.
+    /// Ends a refused reserve, and waits for the confirms that it may have overtaken. True if any has ended: the caller then retries,
+    /// because the reserve may depend on it, as a withdrawal does on a deposit.
     pub(crate) async fn wait_for_overtaken(&self, refused: RunningReserve) -> bool {
         drop(refused.running);
-        refused.earlier_yields != Some(self.yields.load(Ordering::Relaxed))
-            && timeout(CONFIRM_TIMEOUT, self.yielding.lock()).await.is_ok()
+        let mut deferred = self.deferred.subscribe();
+        let next = deferred.borrow().next;
+        let have_ended = deferred.wait_for(|deferred| deferred.running.range(..next).next().is_none());
+        let _ = timeout(CONFIRM_TIMEOUT, have_ended).await;
+        self.deferred.borrow().count_ended() > refused.ended_before
     }
 }
 

@@ -14,6 +14,7 @@ use unanimo_participant::{Preparation, ResourceError, TransactionId};
 
 use super::branches::{Branches, Call};
 use super::confirm_priority::ConfirmPriority;
+use super::confirm_queue::ConfirmQueue;
 use super::kill::end_connections;
 use crate::connections::connection::{ConnectionError, Target};
 use crate::connections::deadline::{TIMEOUT, statement_timed_out, try_with_timeout, unavailable};
@@ -27,6 +28,9 @@ use crate::table;
 
 /// Upper limit for configured timeouts: the server accepts a year at most, and `Duration::MAX` overflows an instant.
 const MAX_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
+
+/// The lock timeouts of the connections for decisions and holds.
+pub(crate) const DECISION_LOCK_TIMEOUTS: &str = "innodb_lock_wait_timeout = 10, lock_wait_timeout = 10";
 
 /// Maximum marks that one statement deletes.
 pub(crate) const BATCH: u64 = 10_000;
@@ -50,9 +54,10 @@ pub(crate) struct Database {
     /// Connections for decisions. A pool shared with operations could deadlock: operations could occupy every connection while they wait
     /// for locks that only a decision releases.
     finishing: Pool,
-    /// Used only with reservations, like `confirm_priority`.
+    /// Used only with reservations, like the next two fields.
     decision_queue: DecisionQueue,
     confirm_priority: ConfirmPriority,
+    confirm_queue: ConfirmQueue,
     /// Connections for holds. A separate pool, so that customers cannot starve transactions of connections.
     holds: Pool,
     operation_timeout: Duration,
@@ -81,7 +86,7 @@ impl Database {
         // The idle timeout releases the row locks if this machine fails. Holds keep the server's isolation level, because they run the same
         // `reserve` as operations, which may rely on gap locks.
         let holds = format!(
-            "set autocommit = {autocommit}, innodb_lock_wait_timeout = 10, lock_wait_timeout = 10, idle_transaction_timeout = {}",
+            "set autocommit = {autocommit}, {DECISION_LOCK_TIMEOUTS}, idle_transaction_timeout = {}",
             TIMEOUT.as_secs()
         );
         // Read committed takes no gap locks, which would block other reservations.
@@ -101,6 +106,7 @@ impl Database {
             finishing: pool(finishing, options.finishing_connections),
             decision_queue: DecisionQueue::new(options.finishing_connections),
             confirm_priority: ConfirmPriority::default(),
+            confirm_queue: ConfirmQueue::default(),
             operation_timeout: options.operation_timeout.min(MAX_TIMEOUT),
             journal: Journal::default(),
             earlier_runs: EarlierRuns::default(),
@@ -135,6 +141,10 @@ impl Database {
 
     pub(crate) fn confirm_priority(&self) -> &ConfirmPriority {
         &self.confirm_priority
+    }
+
+    pub(crate) fn confirm_queue(&self) -> &ConfirmQueue {
+        &self.confirm_queue
     }
 
     /// The deadline of an operation that starts now.

@@ -2,6 +2,7 @@
 
 pub(crate) mod branches;
 pub(crate) mod closing;
-mod confirm_priority;
+pub(crate) mod confirm_priority;
+pub(crate) mod confirm_queue;
 pub(crate) mod database;
 mod kill;

@@ -35,6 +35,8 @@ pub(crate) enum Failure {
     Refused(String),
     /// A retry may succeed: another transaction has a lock, or the server lacks a resource.
     Busy(String),
+    /// Like `Busy`, and the server has rolled back the whole SQL transaction.
+    RolledBack(String),
     /// The operation ended its SQL transaction.
     Ended,
     /// The operation has returned, but has kept its `Sql`.
@@ -55,6 +57,7 @@ impl Failure {
             match classify(one) {
                 Some(ErrorClass::Unavailable) => return Self::Unavailable(error),
                 Some(ErrorClass::Busy) => return Self::Busy(text(one)),
+                Some(ErrorClass::RolledBack) => return Self::RolledBack(text(one)),
                 Some(ErrorClass::Refused) => return Self::Refused(text(one)),
                 None => cause = one.source(),
             }
@@ -86,7 +89,7 @@ impl Failure {
     pub(crate) fn into_reason(self) -> Result<String, ResourceError> {
         match self {
             Self::Refused(reason) | Self::Lost(reason) => Ok(reason),
-            Self::Busy(reason) => Ok(format!("{BUSY} {reason}")),
+            Self::Busy(reason) | Self::RolledBack(reason) => Ok(format!("{BUSY} {reason}")),
             Self::Ended | Self::UnknownBranch => {
                 Ok(format!("{ENDED}; its committed changes are not rolled back"))
             }
@@ -99,7 +102,9 @@ impl Failure {
 impl From<Failure> for ResourceError {
     fn from(failure: Failure) -> Self {
         match failure {
-            Failure::Refused(reason) | Failure::Busy(reason) => Self::unavailable(reason),
+            Failure::Refused(reason) | Failure::Busy(reason) | Failure::RolledBack(reason) => {
+                Self::unavailable(reason)
+            }
             Failure::Leaked => Self::unavailable(LEAKED),
             Failure::Lost(reason) => Self::promise_lost(reason),
             // A retry would commit the first part of the operation again.
@@ -112,6 +117,7 @@ impl From<Failure> for ResourceError {
 enum ErrorClass {
     Refused,
     Busy,
+    RolledBack,
     Unavailable,
 }
 
@@ -120,10 +126,12 @@ enum ErrorClass {
 fn classify(cause: &(dyn Error + 'static)) -> Option<ErrorClass> {
     if let Some(error) = cause.downcast_ref::<ServerError>() {
         return Some(match error.code {
-            // Lock timeout, deadlock, a row that has changed since it was read, a statement that took too long or was killed.
-            1205 | 1213 | 1020 | 1969 | 1317 => ErrorClass::Busy,
-            // A resource is exhausted: connections (in total or per user), prepared statements, locks, transactions, memory or disk space.
-            1040 | 1203 | 1226 | 1461 | 1206 | 1637 | 1037 | 1038 | 1041 | 1021 | 1114 => ErrorClass::Busy,
+            // Deadlock, a row that has changed since it was read, too many locks.
+            1213 | 1020 | 1206 => ErrorClass::RolledBack,
+            // Lock timeout, a statement that took too long or was killed.
+            1205 | 1969 | 1317 => ErrorClass::Busy,
+            // A resource is exhausted: connections (in total or per user), prepared statements, transactions, memory or disk space.
+            1040 | 1203 | 1226 | 1461 | 1637 | 1037 | 1038 | 1041 | 1021 | 1114 => ErrorClass::Busy,
             // The server is shutting down, has killed the connection, is read-only, or is cut off from its Galera cluster, or the result of
             // a commit is unknown.
             1053 | 1927 | 1290 | 1836 | 1047 | 1180 => ErrorClass::Unavailable,

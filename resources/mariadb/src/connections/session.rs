@@ -88,6 +88,14 @@ impl Session {
         self.rows::<Row>(statements).await.map(drop)
     }
 
+    /// Fails if the replies of the connection lag.
+    pub(crate) async fn check_replies(&self) -> Result<(), Failure> {
+        self.connection()?
+            .check_replies()
+            .await
+            .map_err(Failure::of_guard)
+    }
+
     /// Executes a last change and commits. Returns an error if the operation has ended the SQL transaction. Uses a single compound
     /// statement, because the server would send a reply packet for each separate statement.
     ///

@@ -14,7 +14,8 @@ use unanimo_participant::database::{HoldExpiry, HoldSearch};
 use unanimo_participant::{Bytes, ResourceError, TransactionId};
 
 use super::cancelled_call::kill_if_cancelled;
-use super::{End, Reservation, Reservations, hold_table, unreadable};
+use super::decision::{End, unreadable};
+use super::{Reservation, Reservations, hold_table};
 use crate::branch::database::{BATCH, Database};
 use crate::check::{create_table, with_check_timeout};
 use crate::connections::deadline::unavailable;
@@ -76,16 +77,20 @@ impl<R: Reservation> Holds<R> {
             Ok(operation) => operation,
             Err(error) => return Ok(Vote::no(format!("malformed operation: {error}"))),
         };
+        let running = self.reservations.database.confirm_priority().begin_reserve();
         let vote = self.reserve(hold, &bytes, &operation, time).await?;
-        if let Vote::No { reason } = &vote
-            && let Some(search) = self.reservations.make_room(reason).await
-        {
-            return Ok(match self.reserve(hold, &bytes, &operation, time).await? {
-                Vote::No { reason } => Vote::no(search.refusal(reason)),
-                held => held,
-            });
-        }
-        Ok(vote)
+        let Vote::No { reason } = &vote else {
+            return Ok(vote);
+        };
+        // Needs no retry of its own, because with holds every final No is retried.
+        self.reservations.finish_overtaken(running, reason).await;
+        let Some(search) = self.reservations.make_room(reason).await else {
+            return Ok(vote);
+        };
+        Ok(match self.reserve(hold, &bytes, &operation, time).await? {
+            Vote::No { reason } => Vote::no(search.refusal(reason)),
+            held => held,
+        })
     }
 
     /// Releases a hold. Returns false if a transaction has promised it, because then only the decision ends it.

@@ -6,6 +6,7 @@
 mod all_rules;
 mod cluster;
 mod crashes;
+mod group_commit;
 mod hold_processes;
 mod holds;
 mod interactive;

@@ -8,7 +8,7 @@ use unanimo_participant::{Bytes, Preparation, ResourceError, ResourceManager as 
 
 use crate::reserving_processes::ReservingProcess;
 use crate::support::{
-    Script, TIMEOUT, World, commit, connect_with_retry, no, take_lamp, transaction, vote, yes,
+    Script, TIMEOUT, World, commit, connect_with_retry, freeze_clock, no, take_lamp, transaction, vote, yes,
 };
 
 #[tokio::test]
@@ -56,10 +56,7 @@ async fn a_reserve_overtakes_a_confirm_and_is_retried_if_it_depends_on_it() {
     let manager = world.reserving().await;
     let mut delivery = Script::new(&[]);
     delivery.confirm = vec!["update stock set free = free + 5 where item = 'lamp'".to_owned()];
-    // Freezes the clock, so that no wait times out on a busy machine: tokio does not advance it while a blocking task runs.
-    let (_frozen, thawed) = std::sync::mpsc::channel::<()>();
-    tokio::task::spawn_blocking(move || thawed.recv_timeout(5 * TIMEOUT));
-    tokio::time::pause();
+    let _clock = freeze_clock();
     for (number, change, left) in [(1, "0", 5), (3, "free - 9", 1)] {
         let redo = yes(&manager, number, delivery.bytes()).await;
         // A slow reserve, which would lose a race with the confirm.

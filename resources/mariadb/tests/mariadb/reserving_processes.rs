@@ -62,7 +62,7 @@ impl ReservingProcess {
         self.promise_operation(number, take_lamp()).await
     }
 
-    async fn promise_operation(&self, number: u64, operation: Bytes) -> Promise {
+    pub(crate) async fn promise_operation(&self, number: u64, operation: Bytes) -> Promise {
         self.reserve(number, operation).await;
         let promised = self.journal.promise(transaction(number), REQUEST, RECORD.into());
         promised.await.unwrap()

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{LazyLock, Mutex};
+use std::sync::{LazyLock, Mutex, mpsc};
 use std::time::Duration;
 
 use futures::FutureExt as _;
@@ -35,6 +35,14 @@ static SERVER: LazyLock<Mutex<MariaDbServer>> =
 
 pub(crate) fn start_server(settings: &[(&str, &str)]) -> MariaDbServer {
     MariaDbServer::start(&fresh_folder(), settings).unwrap()
+}
+
+/// Stops the clock, so that no wait times out on a busy machine. A blocking task keeps tokio from advancing it, until the guard is dropped.
+pub(crate) fn freeze_clock() -> mpsc::Sender<()> {
+    let (guard, dropped) = mpsc::channel();
+    tokio::task::spawn_blocking(move || dropped.recv_timeout(5 * TIMEOUT));
+    tokio::time::pause();
+    guard
 }
 
 /// The n-th transaction.

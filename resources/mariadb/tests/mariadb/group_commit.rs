@@ -1,0 +1,332 @@
+//! Confirms that share an SQL transaction.
+
+use std::panic::AssertUnwindSafe;
+use std::time::Duration;
+
+use futures::FutureExt as _;
+use futures::future::{join, join_all};
+use metrics_util::debugging::{DebugValue, DebuggingRecorder};
+use mysql_async::prelude::Queryable as _;
+use tokio::sync::Notify;
+use tokio::time::{Instant, advance, resume};
+use unanimo_mariadb::{BoxError, MariaDb, Reservation, Reservations, Sql, Vote};
+use unanimo_participant::{Bytes, ResourceError, ResourceManager as _};
+
+use self::Outcome::{Committed, Panicked, Retryable, SetAside};
+use crate::holds::{HOUR, id, order};
+use crate::reserving_processes::ReservingProcess;
+use crate::support::{
+    CANCEL_THEN, Script, Scripts, World, commit, connect_with_retry, freeze_clock, start_server, take_lamp,
+    transaction, yes,
+};
+
+const LINGER: Duration = Duration::from_millis(1);
+
+/// Records whether the confirm has run in a batch, by the session's lock timeouts.
+const SELL: &str =
+    "insert into sold values (if(@@innodb_lock_wait_timeout and @@lock_wait_timeout, 'alone', 'batched'))";
+const FAIL: &str = "signal sqlstate '45000'";
+/// A script that makes the confirm panic.
+const PANIC: &str = "panic";
+/// A script that takes a second on the frozen clock.
+const SLOW: &str = "do 'slow'";
+
+/// A first entry that notifies [`REACHED`]. For one test only.
+const NOTIFY: &str = "do 'notify'";
+static REACHED: Notify = Notify::const_new();
+
+struct BatchedScripts;
+
+impl Reservation for BatchedScripts {
+    type Operation = Script;
+
+    async fn reserve(&self, sql: &mut Sql, script: &Script) -> Result<Vote, BoxError> {
+        Scripts.reserve(sql, script).await
+    }
+
+    async fn confirm(&self, sql: &mut Sql, script: &Script) -> Result<(), BoxError> {
+        assert_ne!(script.confirm, [PANIC], "simulated panic");
+        if script.confirm == [SLOW] {
+            advance(Duration::from_secs(1)).await;
+        }
+        if script.confirm[0] == NOTIFY {
+            REACHED.notify_one();
+        }
+        Scripts.confirm(sql, script).await
+    }
+
+    async fn cancel(&self, sql: &mut Sql, script: &Script) -> Result<(), BoxError> {
+        Scripts.cancel(sql, script).await
+    }
+
+    fn confirm_linger(&self) -> Option<Duration> {
+        Some(LINGER)
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Outcome {
+    Committed,
+    Retryable,
+    SetAside,
+    Panicked,
+}
+
+/// A service with group commit. It has one connection for decisions, so a later decision would inherit the settings of a batch.
+struct Shop {
+    world: World,
+    manager: Reservations<BatchedScripts>,
+    redo: Bytes,
+}
+
+fn confirming(statements: &[&str]) -> Bytes {
+    let confirm = statements.iter().map(|text| (*text).to_owned()).collect();
+    Script {
+        confirm,
+        ..Script::default()
+    }
+    .bytes()
+}
+
+impl Shop {
+    /// Makes a promise for each of these confirms, numbered from 0.
+    async fn start(world: World, shares_journal: bool, confirms: &[&[&str]]) -> Self {
+        let mut options = world.options();
+        (options.shares_journal, options.finishing_connections) = (shares_journal, 1);
+        let manager = connect_with_retry(|| MariaDb::connect_with(options.clone()))
+            .await
+            .reservation(BatchedScripts);
+        let mut redo = Bytes::new();
+        let peer = match shares_journal {
+            true => Some(ReservingProcess::start(&world, "127.0.0.1:1").await),
+            false => None,
+        };
+        for (number, statements) in (0..).zip(confirms) {
+            match &peer {
+                Some(peer) => _ = peer.promise_operation(number, confirming(statements)).await,
+                None => redo = yes(&manager, number, confirming(statements)).await,
+            }
+        }
+        Self { world, manager, redo }
+    }
+
+    /// One shop with a data folder, and one with a shared journal.
+    async fn start_both(name: &str, confirms: &[&[&str]]) -> [Self; 2] {
+        [
+            Self::start(World::new(name).await, false, confirms).await,
+            Self::start(World::new(&format!("{name}_shared")).await, true, confirms).await,
+        ]
+    }
+
+    async fn commit(&self, number: u64) -> Outcome {
+        let committing = self.manager.commit(transaction(number), self.redo.clone());
+        match AssertUnwindSafe(committing).catch_unwind().await {
+            Ok(Ok(_)) => Committed,
+            Ok(Err(ResourceError::Unavailable { .. })) => Retryable,
+            Ok(Err(_)) => SetAside,
+            Err(_) => Panicked,
+        }
+    }
+
+    /// Commits within one linger, and on a frozen clock, so that a stall does not cut the batch short.
+    async fn commit_together(&self, numbers: impl IntoIterator<Item = u64>) -> Vec<Outcome> {
+        let _clock = freeze_clock();
+        let commits = join_all(numbers.into_iter().map(|number| self.commit(number)));
+        let (outcomes, ()) = join(commits, advance(3 * LINGER)).await;
+        resume();
+        outcomes
+    }
+
+    /// The numbers of confirms that have taken effect in a batch, and alone.
+    async fn sold(&self) -> (u32, u32) {
+        let count = "select count(nullif(item, 'alone')), count(nullif(item, 'batched')) from sold";
+        self.world.rows(count).await[0]
+    }
+}
+
+#[tokio::test]
+async fn concurrent_confirms_share_an_sql_transaction_and_take_effect_once() {
+    let confirms: [&[&str]; 5] = [
+        &[SELL, "savepoint first"],
+        &[SELL, "release savepoint first"],
+        &[SELL],
+        &[SELL],
+        &[SELL],
+    ];
+    for shop in Shop::start_both("batch", &confirms).await {
+        assert_eq!(shop.commit_together([0, 1]).await, [Committed; 2]);
+        assert_eq!(shop.commit(2).await, Committed);
+        assert_eq!(shop.sold().await, (2, 1));
+        shop.manager
+            .abort(transaction(4), Some(shop.redo.clone()))
+            .await
+            .unwrap();
+        // Two repeated commits, a new one, a cancelled reservation and a missing one.
+        assert_eq!(
+            shop.commit_together([0, 2, 3, 4, 9]).await,
+            [Committed, Committed, Committed, SetAside, SetAside]
+        );
+        assert_eq!(shop.commit_together(0..4).await, [Committed; 4]);
+        assert_eq!(shop.sold().await, (3, 1));
+        assert_eq!(shop.manager.prepared().await.unwrap(), []);
+    }
+}
+
+#[tokio::test]
+async fn a_failure_in_a_batch_affects_only_its_own_transaction() {
+    let deadlock =
+        "if not @@lock_wait_timeout then rollback; signal sqlstate '40001' set mysql_errno = 1213; end if";
+    for (name, statement, outcome) in [
+        ("batch_error", FAIL, Retryable),
+        ("batch_panic", PANIC, Panicked),
+        ("batch_deadlock", deadlock, Committed),
+    ] {
+        for shop in Shop::start_both(name, &[&[SELL], &[statement], &[SELL], &[SELL], &[SELL]]).await {
+            assert_eq!(shop.commit_together(0..3).await, [Committed, outcome, Committed]);
+            assert_eq!(shop.sold().await, (0, 2), "{name}");
+            // The retry does not fail the next batch.
+            assert_eq!(
+                shop.commit_together([3, 1, 4]).await,
+                [Committed, outcome, Committed]
+            );
+            assert_eq!(shop.sold().await, (2, 2), "{name}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_batch_waits_for_no_lock() {
+    let rolling_back = start_server(&[("innodb-rollback-on-timeout", "1")]);
+    let lock = "update stock set free = free - 1 where item = 'sofa'";
+    for world in [
+        World::new("batch_lock").await,
+        World::at(&rolling_back.url(""), "batch_lock").await,
+    ] {
+        let shop = Shop::start(world, false, &[&[SELL], &[lock, SELL]]).await;
+        let mut other = shop.world.connect().await;
+        other.query_drop(format!("begin; {lock}")).await.unwrap();
+        let releasing = async {
+            shop.world.wait_until("select count(*) from sold").await;
+            other.query_drop("rollback").await.unwrap();
+        };
+        join(
+            join_all([0, 1].map(|number| commit(&shop.manager, number, shop.redo.clone()))),
+            releasing,
+        )
+        .await;
+        assert_eq!(shop.sold().await, (0, 2));
+    }
+}
+
+#[tokio::test]
+async fn a_confirm_that_commits_sets_its_batch_aside_and_ends_batching() {
+    for (name, last) in [("batch_ended", "do 0"), ("batch_ended_failed", FAIL)] {
+        for shop in Shop::start_both(name, &[&[SELL], &["commit"], &[last], &[SELL], &[SELL]]).await {
+            assert_eq!(shop.commit_together(0..3).await, [SetAside; 3]);
+            assert_eq!(shop.commit_together(3..5).await, [Committed; 2]);
+            assert_eq!(shop.sold().await, (1, 2));
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_cancelled_statement_does_not_hide_the_error_of_a_later_confirm() {
+    let cancel = format!("{CANCEL_THEN}do 0");
+    let shop = Shop::start(
+        World::new("batch_lag").await,
+        false,
+        &[&[&cancel], &[NOTIFY, FAIL], &[SELL], &[SELL]],
+    )
+    .await;
+    // The first batch prepares the statements, which would reveal the lag by itself.
+    shop.commit_together([2, 3]).await;
+    let _clock = freeze_clock();
+    // The clock resumes once the batch has reached its last confirm, because killing its connection needs timers.
+    let resuming = async {
+        advance(3 * LINGER).await;
+        REACHED.notified().await;
+        resume();
+    };
+    let (_, outcome, ()) = tokio::join!(biased; shop.commit(0), shop.commit(1), resuming);
+    assert_eq!(outcome, Retryable);
+}
+
+#[tokio::test]
+async fn a_batch_that_loses_its_connection_is_confirmed_individually() {
+    let kill = "if not @@lock_wait_timeout then kill connection_id(); end if";
+    for shop in Shop::start_both("batch_killed", &[&[kill], &[SELL]]).await {
+        join_all([1, 0].map(|number| commit(&shop.manager, number, shop.redo.clone()))).await;
+        let (batched, alone) = shop.sold().await;
+        assert_eq!(batched + alone, 1);
+    }
+}
+
+#[tokio::test]
+async fn a_slow_batch_commits_without_its_remaining_confirms() {
+    for shop in Shop::start_both("batch_slow", &[&[SELL], &[SLOW], &[SELL]]).await {
+        assert_eq!(shop.commit_together(0..3).await, [Committed; 3]);
+        assert_eq!(shop.sold().await, (1, 1));
+    }
+}
+
+#[tokio::test]
+async fn a_batch_scans_no_other_reservations() {
+    let record_scans = "insert into stock select uuid_short(), sum(variable_value) from information_schema.session_status \
+                        where variable_name = 'handler_read_next'";
+    let mut confirms = [&[SELL]; 40];
+    let recording = [record_scans];
+    confirms[2] = &recording;
+    for shop in Shop::start_both("batch_keys", &confirms.map(|one| &one[..])).await {
+        shop.world.run("delete from stock").await;
+        shop.commit_together([0, 39]).await;
+        shop.commit(2).await;
+        assert_eq!(shop.sold().await, (2, 0));
+        let scanned: u32 = shop.world.rows("select free from stock").await[0];
+        assert!(scanned < 10, "{scanned} rows");
+    }
+}
+
+#[tokio::test]
+async fn a_refused_reserve_or_hold_ends_the_linger_and_is_retried() {
+    let deliver = "update stock set free = free + 1 where item = 'lamp'";
+    let shop = Shop::start(
+        World::new("batch_refusal").await,
+        false,
+        &[&[deliver], &[deliver]],
+    )
+    .await;
+    shop.world.run("update stock set free = 0").await;
+    let (_clock, begun) = (freeze_clock(), Instant::now());
+    join(shop.commit(0), yes(&shop.manager, 2, take_lamp())).await;
+    let (holds, cart) = (shop.manager.holds().await.unwrap(), id("cart"));
+    let holding = async { assert_eq!(holds.hold(&cart, take_lamp(), HOUR).await.unwrap(), Vote::Yes) };
+    join(shop.commit(1), holding).await;
+    assert_eq!(begun.elapsed(), Duration::ZERO);
+    resume();
+    yes(&shop.manager, 3, order(&cart)).await;
+    assert_eq!(shop.commit_together([2, 3]).await, [Committed; 2]);
+    assert_eq!(shop.world.lamps().await, (0, 2));
+}
+
+#[tokio::test]
+async fn batches_are_counted_by_result() {
+    let recorder = DebuggingRecorder::new();
+    let _recording = metrics::set_default_local_recorder(&recorder);
+    let shop = Shop::start(
+        World::new("batch_metric").await,
+        false,
+        &[&[SELL], &[SELL], &[SELL], &[FAIL]],
+    )
+    .await;
+    for (numbers, result) in [(0..2, "committed"), (2..4, "failed")] {
+        shop.commit_together(numbers).await;
+        let mut all = recorder.snapshotter().snapshot().into_vec().into_iter();
+        assert!(
+            all.any(
+                |(key, .., value)| key.key().labels().any(|label| label.value() == result)
+                    && value == DebugValue::Counter(1)
+            ),
+            "{result}"
+        );
+    }
+}
