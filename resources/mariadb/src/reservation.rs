@@ -96,17 +96,18 @@ pub trait Reservation: Send + Sync + 'static {
     ) -> impl Future<Output = Result<(), BoxError>> + Send;
 
     /// Enables group commit: a [`confirm`](Self::confirm) waits this long for others, and up to 16 share an SQL transaction and its forced
-    /// write. Choose a few milliseconds. The default, `None`, gives each its own SQL transaction.
+    /// write. 10 ms is a good start. The default, `None`, gives each its own SQL transaction.
     ///
     /// It suits a quick `confirm` on rows that are rarely contended, and a service that rarely refuses:
     ///
-    /// - Effects become visible that much later, also to `reserve`. A final No ends the linger of this process, but not of others, and
-    ///   `reserve` then runs again.
+    /// - Effects become visible that much later, also to `reserve`. After a final No, `reserve` runs again behind the waiting confirms of
+    ///   its own process. It can still miss those of other processes.
     /// - In a batch, `confirm` gets error 1205 instead of waiting for a lock. After any error the batch rolls back, and its confirms run
-    ///   again individually. A server with `innodb_rollback_on_timeout` gets no batches.
+    ///   again individually. Batching backs off while batches keep failing, as all do on a server with `innodb_rollback_on_timeout`.
     /// - A faulty `confirm` affects its whole batch. If it hangs, all wait. If it ends the SQL transaction, or hides a deadlock, as by
-    ///   converting the error to a string, all are set aside, and the process stops batching. If it commits, and a lost connection, a
-    ///   deadlock or a timeout follows, the retries repeat the committed confirms.
+    ///   converting the error to a string, all are set aside, and the process stops batching.
+    /// - **If `confirm` commits by itself, the earlier confirms of its batch can take effect twice**: a restart or another process repeats
+    ///   them, and so does this process if a second failure hides the commit.
     fn confirm_linger(&self) -> Option<Duration> {
         None
     }
@@ -292,7 +293,7 @@ impl<R: Reservation> ResourceManager for Reservations<R> {
         }
         let is_confirmed = self.confirm(transaction).await?;
         self.database.branches().remove(transaction);
-        self.database.confirm_queue().forget(transaction);
+        self.database.batch_admission().forget(transaction);
         if !is_confirmed {
             let missing = "the server has no reservation for the transaction";
             return Err(ResourceError::promise_lost(missing));
@@ -373,7 +374,7 @@ impl<R: Reservation> ResourceManager for Reservations<R> {
             }
         }
         self.database.branches().remove(transaction);
-        self.database.confirm_queue().forget(transaction);
+        self.database.batch_admission().forget(transaction);
         Ok(())
     }
 

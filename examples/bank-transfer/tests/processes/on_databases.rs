@@ -61,6 +61,12 @@ fn a_killed_mariadb_loses_and_duplicates_nothing() {
 }
 
 #[test]
+fn a_killed_mariadb_with_group_commit_loses_and_duplicates_nothing() {
+    let folder = TempDir::new().unwrap();
+    kill_database("bank-north", "mariadb", folder.path(), &[]);
+}
+
+#[test]
 fn a_bank_stays_available_when_one_process_is_killed() {
     let is_available = (0..ATTEMPTS).any(|_| kills_of_bank_processes_abort_no_transfer());
     assert!(is_available, "kills aborted transfers in every attempt");

@@ -1,6 +1,5 @@
 //! Forms the batches of a group commit of confirms. The first call of a batch is its leader: it lingers, and then runs the whole batch.
 
-use std::collections::HashSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -35,15 +34,7 @@ impl QueuedConfirm {
 }
 
 #[derive(Default)]
-pub(crate) struct ConfirmQueue(Mutex<State>);
-
-#[derive(Default)]
-struct State {
-    open: Option<OpenBatch>,
-    /// The unfinished commits that have joined a batch. A retry joins none, because a confirm that keeps failing would fail each batch.
-    attempted: HashSet<TransactionId>,
-    is_disabled: bool,
-}
+pub(crate) struct ConfirmQueue(Mutex<Option<OpenBatch>>);
 
 /// The batch that accepts confirms. Dropping it ends the linger.
 struct OpenBatch {
@@ -78,33 +69,20 @@ impl ConfirmQueue {
 
     /// Ends the linger of the open batch.
     pub(crate) fn flush(&self) {
-        self.state().open = None;
-    }
-
-    /// Forms no further batches.
-    pub(crate) fn disable(&self) {
-        self.state().is_disabled = true;
-    }
-
-    /// Forgets a commit that has ended.
-    pub(crate) fn forget(&self, transaction: TransactionId) {
-        self.state().attempted.remove(&transaction);
+        *self.open_batch() = None;
     }
 
     fn push(&self, mut own: QueuedConfirm) -> Option<BatchLeader> {
-        let mut state = self.state();
-        if state.is_disabled || !state.attempted.insert(own.transaction) {
-            return None;
-        }
-        if let Some(batch) = &state.open {
+        let mut open = self.open_batch();
+        if let Some(batch) = &*open {
             let Err(closed) = batch.followers.try_send(own) else {
-                state.open.take_if(|batch| batch.followers.capacity() == 0);
+                open.take_if(|batch| batch.followers.capacity() == 0);
                 return None;
             };
             own = closed.into_inner();
         }
         let ((sender, followers), (_open, closed)) = (mpsc::channel(MAX_BATCH - 1), oneshot::channel());
-        state.open = Some(OpenBatch {
+        *open = Some(OpenBatch {
             followers: sender,
             _open,
         });
@@ -115,7 +93,7 @@ impl ConfirmQueue {
         })
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn open_batch(&self) -> MutexGuard<'_, Option<OpenBatch>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -173,11 +151,8 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_lone_confirm_and_a_retry_are_not_batched() {
+    async fn a_lone_confirm_is_not_batched() {
         let queue = ConfirmQueue::default();
-        assert_eq!(confirm(&queue, 1).await, (Unknown, 10));
-        assert_eq!(confirm(&queue, 1).await, (Unknown, 0));
-        queue.forget(transaction(1));
         assert_eq!(confirm(&queue, 1).await, (Unknown, 10));
     }
 

@@ -12,6 +12,7 @@ use unanimo_core::BUSY;
 use unanimo_participant::database::{DecisionQueue, EarlierRuns, HoldExpiry};
 use unanimo_participant::{Preparation, ResourceError, TransactionId};
 
+use super::batch_admission::BatchAdmission;
 use super::branches::{Branches, Call};
 use super::confirm_priority::ConfirmPriority;
 use super::confirm_queue::ConfirmQueue;
@@ -54,10 +55,11 @@ pub(crate) struct Database {
     /// Connections for decisions. A pool shared with operations could deadlock: operations could occupy every connection while they wait
     /// for locks that only a decision releases.
     finishing: Pool,
-    /// Used only with reservations, like the next two fields.
+    /// Used only with reservations, like the next three fields.
     decision_queue: DecisionQueue,
     confirm_priority: ConfirmPriority,
     confirm_queue: ConfirmQueue,
+    batch_admission: BatchAdmission,
     /// Connections for holds. A separate pool, so that customers cannot starve transactions of connections.
     holds: Pool,
     operation_timeout: Duration,
@@ -107,6 +109,7 @@ impl Database {
             decision_queue: DecisionQueue::new(options.finishing_connections),
             confirm_priority: ConfirmPriority::default(),
             confirm_queue: ConfirmQueue::default(),
+            batch_admission: BatchAdmission::default(),
             operation_timeout: options.operation_timeout.min(MAX_TIMEOUT),
             journal: Journal::default(),
             earlier_runs: EarlierRuns::default(),
@@ -145,6 +148,10 @@ impl Database {
 
     pub(crate) fn confirm_queue(&self) -> &ConfirmQueue {
         &self.confirm_queue
+    }
+
+    pub(crate) fn batch_admission(&self) -> &BatchAdmission {
+        &self.batch_admission
     }
 
     /// The deadline of an operation that starts now.

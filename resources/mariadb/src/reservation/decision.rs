@@ -13,7 +13,7 @@ use crate::journal::tables;
 use crate::table;
 
 const BATCH_ENDED: &str = "a confirm of the same group commit ended the SQL transaction itself (COMMIT, ROLLBACK, or a statement that \
-                           commits), or hid a deadlock: check whether this transaction has taken effect, and settle it before a restart";
+                           commits), or hid a deadlock: before settling, check whether this transaction has taken effect, and how often";
 
 /// The row of a reservation: its operation, and the number of its commits.
 type Row = (Option<Vec<u8>>, u32);
@@ -29,11 +29,15 @@ impl<R: Reservation> Reservations<R> {
     /// Applies a Commit. Idempotent. Returns false if there is no reservation.
     pub(super) async fn confirm(&self, transaction: TransactionId) -> Result<bool, ResourceError> {
         let (priority, queue) = (self.database.confirm_priority(), self.database.decision_queue());
-        if let Some(linger) = self.service.confirm_linger() {
+        let cached = self.database.branches().take_reserved(transaction);
+        if let Some(linger) = self.service.confirm_linger()
+            && self.database.batch_admission().admit(transaction)
+        {
             let _deferred = priority.defer();
             return match self.confirm_in_batch(transaction, linger).await {
                 BatchOutcome::Committed => Ok(true),
                 BatchOutcome::Ended => Err(ResourceError::promise_lost(BATCH_ENDED)),
+                // Reads the row instead of the cache, because the batch may have committed.
                 BatchOutcome::Unknown => {
                     let _permit = queue.admit_decision(TIMEOUT).await?;
                     self.end(transaction, End::Confirm).await
@@ -42,7 +46,7 @@ impl<R: Reservation> Reservations<R> {
         }
         let _deferred = priority.begin_confirm().await;
         let _permit = queue.admit_decision(TIMEOUT).await?;
-        if let Some(operation) = self.database.branches().take_reserved(transaction)
+        if let Some(operation) = cached
             && self.confirm_cached(transaction, &operation).await?
         {
             return Ok(true);

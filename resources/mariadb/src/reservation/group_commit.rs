@@ -31,6 +31,7 @@ impl<R: Reservation> Reservations<R> {
         let run = |batch| async {
             if let Err(error) = self.run_batch(batch).await {
                 let participant = &self.database.names().participant;
+                self.database.batch_admission().record_failure();
                 count_group_commit(participant, "failed");
                 tracing::debug!(%participant, %error, "group commit failed");
             }
@@ -44,6 +45,9 @@ impl<R: Reservation> Reservations<R> {
             .decision_queue()
             .admit_batch(batch.len(), TIMEOUT)
             .await?;
+        if database.batch_admission().is_disabled() {
+            return Ok(());
+        }
         let (lock, keys) = (
             batch_statements::lock(names),
             batch_statements::keys(names, &batch),
@@ -67,6 +71,7 @@ impl<R: Reservation> Reservations<R> {
         };
         let Err(failure) = committed else {
             session.end();
+            database.batch_admission().record_commit();
             count_group_commit(&names.participant, "committed");
             begun
                 .into_iter()
@@ -74,7 +79,8 @@ impl<R: Reservation> Reservations<R> {
             return Ok(());
         };
         if let Failure::Ended = failure {
-            database.confirm_queue().disable();
+            database.batch_admission().disable();
+            tracing::warn!(participant = %names.participant, "group commit disabled until a restart: a confirm ended its SQL transaction");
             begun
                 .drain(..)
                 .for_each(|confirm| confirm.report(BatchOutcome::Ended));

@@ -16,15 +16,15 @@ use self::Outcome::{Committed, Panicked, Retryable, SetAside};
 use crate::holds::{HOUR, id, order};
 use crate::reserving_processes::ReservingProcess;
 use crate::support::{
-    CANCEL_THEN, Script, Scripts, World, commit, connect_with_retry, freeze_clock, start_server, take_lamp,
+    CANCEL_THEN, Script, Scripts, World, connect_with_retry, freeze_clock, start_server, take_lamp,
     transaction, yes,
 };
 
 const LINGER: Duration = Duration::from_millis(1);
 
 /// Records whether the confirm has run in a batch, by the session's lock timeouts.
-const SELL: &str =
-    "insert into sold values (if(@@innodb_lock_wait_timeout and @@lock_wait_timeout, 'alone', 'batched'))";
+const SELL: &str = "insert into sold values \
+                    (elt(1 + sign(@@innodb_lock_wait_timeout) + sign(@@lock_wait_timeout), 'batched', 'mixed', 'alone'))";
 const FAIL: &str = "signal sqlstate '45000'";
 /// A script that makes the confirm panic.
 const PANIC: &str = "panic";
@@ -139,7 +139,7 @@ impl Shop {
 
     /// The numbers of confirms that have taken effect in a batch, and alone.
     async fn sold(&self) -> (u32, u32) {
-        let count = "select count(nullif(item, 'alone')), count(nullif(item, 'batched')) from sold";
+        let count = "select count(item = 'batched' or null), count(item = 'alone' or null) from sold";
         self.world.rows(count).await[0]
     }
 }
@@ -161,11 +161,10 @@ async fn concurrent_confirms_share_an_sql_transaction_and_take_effect_once() {
             .abort(transaction(4), Some(shop.redo.clone()))
             .await
             .unwrap();
-        // Two repeated commits, a new one, a cancelled reservation and a missing one.
-        assert_eq!(
-            shop.commit_together([0, 2, 3, 4, 9]).await,
-            [Committed, Committed, Committed, SetAside, SetAside]
-        );
+        // A repeated commit joins the batch, which skips it.
+        assert_eq!(shop.commit_together([0, 3]).await, [Committed; 2]);
+        // A cancelled reservation, and a missing one.
+        assert_eq!(shop.commit_together([4, 9]).await, [SetAside; 2]);
         assert_eq!(shop.commit_together(0..4).await, [Committed; 4]);
         assert_eq!(shop.sold().await, (3, 1));
         assert_eq!(shop.manager.prepared().await.unwrap(), []);
@@ -195,26 +194,40 @@ async fn a_failure_in_a_batch_affects_only_its_own_transaction() {
 }
 
 #[tokio::test]
-async fn a_batch_waits_for_no_lock() {
+async fn a_lock_conflict_fails_the_batch_but_no_commit() {
     let rolling_back = start_server(&[("innodb-rollback-on-timeout", "1")]);
     let lock = "update stock set free = free - 1 where item = 'sofa'";
+    let conflict = format!("if not @@lock_wait_timeout then {lock}; end if");
     for world in [
         World::new("batch_lock").await,
         World::at(&rolling_back.url(""), "batch_lock").await,
     ] {
-        let shop = Shop::start(world, false, &[&[SELL], &[lock, SELL]]).await;
+        let shop = Shop::start(world, false, &[&[SELL], &[&conflict, SELL]]).await;
         let mut other = shop.world.connect().await;
         other.query_drop(format!("begin; {lock}")).await.unwrap();
-        let releasing = async {
-            shop.world.wait_until("select count(*) from sold").await;
-            other.query_drop("rollback").await.unwrap();
-        };
-        join(
-            join_all([0, 1].map(|number| commit(&shop.manager, number, shop.redo.clone()))),
-            releasing,
-        )
-        .await;
+        assert_eq!(shop.commit_together([0, 1]).await, [Committed; 2]);
         assert_eq!(shop.sold().await, (0, 2));
+    }
+}
+
+#[tokio::test]
+async fn batching_pauses_only_after_consecutive_failures() {
+    let batches = [
+        (FAIL, 0),
+        (SELL, 2),
+        (FAIL, 2),
+        (SELL, 4),
+        (FAIL, 4),
+        (FAIL, 4),
+        (SELL, 4),
+    ];
+    let shop = Shop::start(World::new("batch_backoff").await, false, &[&[SELL]]).await;
+    for (first, (statement, batched)) in (1..).step_by(2).zip(batches) {
+        for number in [first, first + 1] {
+            yes(&shop.manager, number, confirming(&[statement])).await;
+        }
+        shop.commit_together([first, first + 1]).await;
+        assert_eq!(shop.sold().await.0, batched, "from transaction {first}");
     }
 }
 
@@ -254,10 +267,9 @@ async fn a_cancelled_statement_does_not_hide_the_error_of_a_later_confirm() {
 #[tokio::test]
 async fn a_batch_that_loses_its_connection_is_confirmed_individually() {
     let kill = "if not @@lock_wait_timeout then kill connection_id(); end if";
-    for shop in Shop::start_both("batch_killed", &[&[kill], &[SELL]]).await {
-        join_all([1, 0].map(|number| commit(&shop.manager, number, shop.redo.clone()))).await;
-        let (batched, alone) = shop.sold().await;
-        assert_eq!(batched + alone, 1);
+    for shop in Shop::start_both("batch_killed", &[&[SELL, kill], &[SELL]]).await {
+        assert_eq!(join(shop.commit(0), shop.commit(1)).await, (Committed, Committed));
+        assert_eq!(shop.sold().await, (0, 2));
     }
 }
 
@@ -272,7 +284,7 @@ async fn a_slow_batch_commits_without_its_remaining_confirms() {
 #[tokio::test]
 async fn a_batch_scans_no_other_reservations() {
     let record_scans = "insert into stock select uuid_short(), sum(variable_value) from information_schema.session_status \
-                        where variable_name = 'handler_read_next'";
+                        where variable_name in ('handler_read_next', 'handler_read_first')";
     let mut confirms = [&[SELL]; 40];
     let recording = [record_scans];
     confirms[2] = &recording;
@@ -304,7 +316,9 @@ async fn a_refused_reserve_or_hold_ends_the_linger_and_is_retried() {
     assert_eq!(begun.elapsed(), Duration::ZERO);
     resume();
     yes(&shop.manager, 3, order(&cart)).await;
-    assert_eq!(shop.commit_together([2, 3]).await, [Committed; 2]);
+    yes(&shop.manager, 4, confirming(&[SELL])).await;
+    assert_eq!(shop.commit_together(2..5).await, [Committed; 3]);
+    assert_eq!(shop.sold().await, (1, 0));
     assert_eq!(shop.world.lamps().await, (0, 2));
 }
 

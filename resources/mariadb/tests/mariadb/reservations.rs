@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use futures::FutureExt as _;
 use futures::future::{join, join_all};
 use unanimo_mariadb::{BoxError, MariaDb, Reservation, Sql, Vote, mysql_async};
 use unanimo_participant::{Bytes, Preparation, ResourceError, ResourceManager as _, Settlement};
@@ -342,4 +343,11 @@ async fn a_second_operation_is_refused_with_a_hint_to_use_xa() {
     let redo = yes(&manager, 1, take_lamp()).await;
     let extended = manager.extend(transaction(1), redo, take_lamp()).await.unwrap();
     assert!(matches!(extended, Preparation::No { reason } if reason.contains("MariaDb::xa")));
+}
+
+#[tokio::test]
+async fn with_a_data_folder_a_malformed_operation_needs_no_connection() {
+    let manager = World::new("malformed").await.reserving().await;
+    let vote = manager.prepare(transaction(1), "{".into()).now_or_never();
+    assert!(matches!(vote, Some(Ok(Preparation::No { .. }))), "{vote:?}");
 }
