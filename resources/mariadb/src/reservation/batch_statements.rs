@@ -10,7 +10,8 @@ use crate::connections::session::ROLLBACK;
 use crate::names::Names;
 use crate::table;
 
-/// Disables lock waits until [`mark`] or [`roll_back`]. Locks the undecided reservations among [`keys`], and reads their operations.
+/// Locks the undecided reservations among [`keys`], and reads their operations. Then disables lock waits until [`mark`] or [`roll_back`];
+/// in the other order `skip locked` would fail at a locked row.
 ///
 /// Reads none on a server that ends the SQL transaction at a lock conflict, because that would look like a commit by the service.
 pub(super) fn lock(names: &Names) -> String {
@@ -19,9 +20,8 @@ pub(super) fn lock(names: &Names) -> String {
         true => ("unanimo_promises", "waiting_since is not null"),
     };
     format!(
-        "begin not atomic set innodb_lock_wait_timeout = 0, lock_wait_timeout = 0; \
-         select transaction, operation from {table} force index (primary) where {} and {is_undecided} \
-         and not @@innodb_rollback_on_timeout for update skip locked; end",
+        "begin not atomic select transaction, operation from {table} force index (primary) where {} and {is_undecided} \
+         and not @@innodb_rollback_on_timeout for update skip locked; set innodb_lock_wait_timeout = 0, lock_wait_timeout = 0; end",
         key_filter()
     )
 }

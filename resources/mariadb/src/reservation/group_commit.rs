@@ -48,10 +48,8 @@ impl<R: Reservation> Reservations<R> {
         if database.batch_admission().is_disabled() {
             return Ok(());
         }
-        let (lock, keys) = (
-            batch_statements::lock(names),
-            batch_statements::keys(names, &batch),
-        );
+        let lock = batch_statements::lock(names);
+        let keys = batch_statements::keys(names, &batch);
         // An early return closes the connection, so that no other decision inherits the disabled lock waits.
         let (mut session, rows) = database.finish_reading(Start::EarlyWith(&lock, &keys)).await?;
         let mut begun = Vec::new();
@@ -61,11 +59,8 @@ impl<R: Reservation> Reservations<R> {
                 "no reservation is available to the batch".to_owned(),
             )),
             Ok(()) => {
-                let (mark, keys) = (
-                    batch_statements::mark(names),
-                    batch_statements::keys(names, &begun),
-                );
-                with_timeout(session.commit(&mark, keys)).await?
+                let keys = batch_statements::keys(names, &begun);
+                with_timeout(session.commit(&batch_statements::mark(names), keys)).await?
             }
             Err(failure) => Err(check_guard(&session, failure).await),
         };
@@ -73,17 +68,13 @@ impl<R: Reservation> Reservations<R> {
             session.end();
             database.batch_admission().record_commit();
             count_group_commit(&names.participant, "committed");
-            begun
-                .into_iter()
-                .for_each(|confirm| confirm.report(BatchOutcome::Committed));
+            report_all(begun, BatchOutcome::Committed);
             return Ok(());
         };
         if let Failure::Ended = failure {
             database.batch_admission().disable();
             tracing::warn!(participant = %names.participant, "group commit disabled until a restart: a confirm ended its SQL transaction");
-            begun
-                .drain(..)
-                .for_each(|confirm| confirm.report(BatchOutcome::Ended));
+            report_all(begun, BatchOutcome::Ended);
         }
         database
             .roll_back(session, &batch_statements::roll_back())
@@ -113,6 +104,12 @@ impl<R: Reservation> Reservations<R> {
         }
         // If one confirm has cancelled a statement, the later ones have read the wrong replies, and may have missed an error.
         session.check_replies().await
+    }
+}
+
+fn report_all(confirms: Vec<QueuedConfirm>, outcome: BatchOutcome) {
+    for confirm in confirms {
+        confirm.report(outcome);
     }
 }
 

@@ -16,7 +16,7 @@ use self::Outcome::{Committed, Panicked, Retryable, SetAside};
 use crate::holds::{HOUR, id, order};
 use crate::reserving_processes::ReservingProcess;
 use crate::support::{
-    CANCEL_THEN, Script, Scripts, World, connect_with_retry, freeze_clock, start_server, take_lamp,
+    CANCEL_THEN, Script, Scripts, World, commit, connect_with_retry, freeze_clock, start_server, take_lamp,
     transaction, yes,
 };
 
@@ -208,6 +208,54 @@ async fn a_lock_conflict_fails_the_batch_but_no_commit() {
         assert_eq!(shop.commit_together([0, 1]).await, [Committed; 2]);
         assert_eq!(shop.sold().await, (0, 2));
     }
+}
+
+/// Conflicts are routine in a batch, so a statement that skipped a locked row would lose effects.
+#[tokio::test]
+async fn no_statement_ignores_a_lock_conflict() {
+    let statements = [
+        "update stock set free = 0 where free = 20",
+        "update ignore stock set free = 0 where item = 'sofa'",
+        "delete ignore from stock where item = 'sofa'",
+        "insert ignore into stock values ('desk', 1)",
+        "insert ignore into stock select 'bed', free from stock where item = 'sofa' for update",
+    ];
+    for (number, statement) in statements.into_iter().enumerate() {
+        let conflict = format!("if not @@lock_wait_timeout then {statement}; end if");
+        let shop = Shop::start(
+            World::new(&format!("batch_ignore_{number}")).await,
+            false,
+            &[&[SELL], &[&conflict]],
+        )
+        .await;
+        let mut other = shop.world.connect().await;
+        other
+            .query_drop("begin; update stock set free = 1; insert into stock values ('desk', 1)")
+            .await
+            .unwrap();
+        assert_eq!(shop.commit_together([0, 1]).await, [Committed; 2]);
+        assert_eq!(shop.sold().await, (0, 1), "{statement}");
+        // The statement succeeds without the conflict.
+        other.query_drop(statement).await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_batch_skips_a_reservation_that_another_process_has_locked() {
+    let shop = Shop::start(World::new("batch_skip").await, true, &[&[SELL], &[SELL]]).await;
+    let mut other = shop.world.connect().await;
+    let lock = format!(
+        "begin; select 1 from unanimo_promises where transaction = '{}' for update",
+        transaction(1)
+    );
+    other.query_drop(lock).await.unwrap();
+    let _clock = freeze_clock();
+    let first = async {
+        assert_eq!(shop.commit(0).await, Committed);
+        other.query_drop("rollback").await.unwrap();
+    };
+    tokio::join!(biased; first, commit(&shop.manager, 1, Bytes::new()), advance(3 * LINGER));
+    assert_eq!(shop.sold().await, (1, 1));
 }
 
 #[tokio::test]
