@@ -10,10 +10,10 @@ use unanimo_participant::TransactionId;
 const BACKOFF: [u32; 6] = [0, 16, 64, 256, 1024, 4096];
 
 #[derive(Default)]
-pub(crate) struct BatchAdmission(Mutex<State>);
+pub(crate) struct BatchAdmission(Mutex<AdmissionState>);
 
 #[derive(Default)]
-struct State {
+struct AdmissionState {
     /// The unfinished commits. A retry joins no batch, because a confirm that keeps failing would fail each one.
     attempted: HashSet<TransactionId>,
     /// The index in [`BACKOFF`] for the next failure.
@@ -56,7 +56,7 @@ impl BatchAdmission {
         self.state().is_disabled
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, AdmissionState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
