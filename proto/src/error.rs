@@ -7,7 +7,7 @@ use std::time::Duration;
 use thiserror::Error;
 use tonic::{Code, Status};
 use tonic_types::{ErrorDetails, StatusExt};
-use unanimo_core::with_causes;
+use unanimo_core::{causes, with_causes};
 
 /// The `google.rpc.ErrorInfo` domain of Unanimo.
 pub const ERROR_DOMAIN: &str = "unanimo";
@@ -238,14 +238,7 @@ pub fn not_sent(message: impl Into<String>) -> Status {
 
 /// Whether the call was never sent, for example because no connection could be made: it started nothing.
 pub fn never_sent(error: &(dyn Error + 'static)) -> bool {
-    let mut cause = Some(error);
-    while let Some(error) = cause {
-        if error.is::<tonic::ConnectError>() || error.is::<NotSent>() {
-            return true;
-        }
-        cause = error.source();
-    }
-    false
+    causes(error).any(|cause| cause.is::<tonic::ConnectError>() || cause.is::<NotSent>())
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! Formats errors with their chain of causes, because the outermost error of a library is often only "db error".
 
 use std::error::Error;
+use std::iter::successors;
 
 /// The error and its causes in one line, outermost first: `db error: ERROR: relation "orders" does not exist`.
 ///
@@ -11,16 +12,19 @@ pub fn error_chain(error: &dyn Error) -> String {
 
 /// As [`error_chain`], with `text` instead of the outermost message.
 pub fn with_causes(mut text: String, error: &dyn Error) -> String {
-    let mut cause = error.source();
-    while let Some(error) = cause {
-        let message = error.to_string();
+    for cause in error.source().into_iter().flat_map(causes) {
+        let message = cause.to_string();
         if !text.contains(&message) {
             text.push_str(": ");
             text.push_str(&message);
         }
-        cause = error.source();
     }
     text
+}
+
+/// An error, followed by its chain of causes.
+pub fn causes<'a>(error: &'a (dyn Error + 'static)) -> impl Iterator<Item = &'a (dyn Error + 'static)> {
+    successors(Some(error), |&cause| cause.source())
 }
 
 #[cfg(test)]

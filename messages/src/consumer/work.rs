@@ -1,7 +1,6 @@
 //! Handles a message: retries it, then moves it to the dead letters.
 
 use std::error::Error as StdError;
-use std::iter::successors;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,7 +10,7 @@ use tokio::select;
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
-use unanimo_core::error_chain;
+use unanimo_core::{causes, error_chain};
 use unanimo_trace::{Span, SpanKind, TraceContext};
 
 use super::guard::guard;
@@ -371,8 +370,7 @@ impl<D: Database> Work<D> {
 }
 
 fn has_lost_statements(error: &(dyn StdError + 'static)) -> bool {
-    let mut causes = successors(Some(error), |&cause| cause.source());
-    causes
+    causes(error)
         .find_map(|cause| cause.downcast_ref::<EarlyEnd>())
         .is_some_and(|end| end.has_lost_statements)
 }

@@ -5,14 +5,12 @@
 //! only if all addresses are failing.
 
 use std::collections::BTreeSet;
-use std::error::Error;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
-use std::iter::successors;
 use std::sync::Arc;
 
 use tonic::{Code, Status, TimeoutExpired};
-use unanimo_core::TransactionId;
 use unanimo_core::table::Addresses;
+use unanimo_core::{TransactionId, causes};
 use unanimo_proto::{ErrorReason, reason_of};
 
 use super::connection::ParticipantConnection;
@@ -68,8 +66,7 @@ pub(super) fn is_out_of_service(error: &Status) -> bool {
 
 /// tonic reports the timeout of a unary call as `CANCELLED`, so only the cause identifies it.
 fn is_timeout(error: &Status) -> bool {
-    let mut causes = successors(Error::source(error), |&cause| cause.source());
-    error.code() == Code::DeadlineExceeded || causes.any(|cause| cause.is::<TimeoutExpired>())
+    error.code() == Code::DeadlineExceeded || causes(error).any(|cause| cause.is::<TimeoutExpired>())
 }
 
 #[cfg(test)]

@@ -25,7 +25,7 @@ use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
 use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_client::HealthClient;
-use unanimo_core::ClusterId;
+use unanimo_core::{ClusterId, causes};
 use unanimo_proto::transport::Connector;
 use unanimo_proto::v1::{GetStatusReply, GetStatusRequest, admin_client::AdminClient};
 
@@ -276,16 +276,9 @@ impl LeaderWatch {
 
 /// Whether the connection was refused: the host is up, and no process listens.
 pub(crate) fn is_connection_refused(error: &(dyn Error + 'static)) -> bool {
-    let mut cause = Some(error);
-    while let Some(error) = cause {
-        if let Some(error) = error.downcast_ref::<io::Error>()
-            && error.kind() == io::ErrorKind::ConnectionRefused
-        {
-            return true;
-        }
-        cause = error.source();
-    }
-    false
+    causes(error)
+        .filter_map(|cause| cause.downcast_ref::<io::Error>())
+        .any(|cause| cause.kind() == io::ErrorKind::ConnectionRefused)
 }
 
 #[cfg(test)]

@@ -11,6 +11,7 @@ use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 use unanimo_core::access::{Server, WrongServer};
+use unanimo_core::causes;
 
 use super::config::TlsConfig;
 use super::credentials::Credentials;
@@ -57,19 +58,12 @@ impl HandshakeError {
 /// Whether a call was not sent because the caller or the server rejected the other's certificate, or because the server
 /// speaks plain text. A retry does not help until one of them gets another certificate.
 pub fn certificate_refused(error: &(dyn std::error::Error + 'static)) -> bool {
-    let mut cause = Some(error);
-    while let Some(error) = cause {
-        if let Some(handshake) = error.downcast_ref::<HandshakeError>() {
-            return match handshake {
-                HandshakeError::Tls(_)
-                | HandshakeError::PlainTextParticipant
-                | HandshakeError::WrongServer(_) => true,
-                HandshakeError::Closed | HandshakeError::Io(_) => false,
-            };
-        }
-        cause = error.source();
+    match causes(error).find_map(|cause| cause.downcast_ref()) {
+        Some(
+            HandshakeError::Tls(_) | HandshakeError::PlainTextParticipant | HandshakeError::WrongServer(_),
+        ) => true,
+        Some(HandshakeError::Closed | HandshakeError::Io(_)) | None => false,
     }
-    false
 }
 
 impl From<io::Error> for HandshakeError {

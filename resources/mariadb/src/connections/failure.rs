@@ -1,10 +1,9 @@
 //! Classifies the errors of the server: whether a retry may succeed, and whether the server may have executed the statement.
 
 use std::error::Error;
-use std::iter::successors;
 
 use mysql_async::{DriverError, IoError, ServerError};
-use unanimo_core::{BUSY, error_chain};
+use unanimo_core::{BUSY, causes, error_chain};
 use unanimo_participant::ResourceError;
 use unanimo_participant::shared_journal::UNREGISTERED;
 
@@ -48,16 +47,13 @@ pub(crate) enum Failure {
 impl Failure {
     /// Converts an error of a service's operation. An error of MariaDB may be anywhere in the chain of causes.
     pub(crate) fn of_operation(error: BoxError) -> Self {
-        let mut cause: Option<&(dyn Error + 'static)> = Some(&*error);
-        while let Some(one) = cause {
-            match classify(one) {
-                Some(ErrorClass::Unavailable) => return Self::Unavailable(error),
-                Some(ErrorClass::Busy) => return Self::Busy(text(one)),
-                Some(ErrorClass::Refused) => return Self::Refused(text(one)),
-                None => cause = one.source(),
-            }
+        let found = causes(&*error).find_map(|cause| Some((classify(cause)?, cause)));
+        match found {
+            Some((ErrorClass::Unavailable, _)) => Self::Unavailable(error),
+            Some((ErrorClass::Busy, cause)) => Self::Busy(text(cause)),
+            Some((ErrorClass::Refused, cause)) => Self::Refused(text(cause)),
+            None => Self::Refused(error_chain(&*error)),
         }
-        Self::Refused(error_chain(&*error))
     }
 
     /// Converts an error of this library's own statements, such as those that set and release the guard savepoint around an operation.
@@ -142,8 +138,7 @@ fn classify(cause: &(dyn Error + 'static)) -> Option<ErrorClass> {
 }
 
 fn text(error: &(dyn Error + 'static)) -> String {
-    let mut causes = successors(Some(error), |&one| one.source());
-    match causes.find_map(|one| one.downcast_ref()) {
+    match causes(error).find_map(|one| one.downcast_ref()) {
         Some(ServerError { code, message, .. }) => format!("{message} ({code})"),
         None => error_chain(error),
     }

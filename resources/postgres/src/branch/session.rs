@@ -2,13 +2,13 @@
 
 use tokio::time::timeout;
 use tokio_postgres::error::SqlState;
-use unanimo_core::{BUSY, RequestHash};
+use unanimo_core::{BUSY, RequestHash, causes};
 use unanimo_participant::{ResourceError, TransactionId};
 
 use super::{commit_guard, standby_barrier};
 use crate::connections::driver::{BoxError, Cause, Driver};
 use crate::connections::echo::Echo;
-use crate::connections::failure::{Failure, causes, is_stale};
+use crate::connections::failure::{Failure, is_stale};
 use crate::connections::pool::Lease;
 use crate::journal::early_records::EarlyRecord;
 use crate::marks::{self, SETTING};

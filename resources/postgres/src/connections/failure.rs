@@ -1,10 +1,9 @@
 //! Classifies the errors of the server: whether a retry may succeed, and whether the connection can be used again.
 
 use std::error::Error;
-use std::iter::successors;
 
 use tokio_postgres::error::SqlState;
-use unanimo_core::BUSY;
+use unanimo_core::{BUSY, causes};
 use unanimo_participant::ResourceError;
 
 use super::driver::{BoxError, Cause, Driver};
@@ -77,13 +76,6 @@ fn classify(code: &str) -> ErrorClass {
 /// new connection.
 pub(crate) fn is_stale<D: Driver>(error: &(dyn Error + 'static)) -> bool {
     causes(error).any(|one| D::routine(one) == Some("RevalidateCachedQuery"))
-}
-
-/// An error, followed by its chain of causes.
-pub(crate) fn causes<'a>(
-    error: &'a (dyn Error + 'static),
-) -> impl Iterator<Item = &'a (dyn Error + 'static)> {
-    successors(Some(error), |&one| one.source())
 }
 
 /// Whether the server refused a statement with this code.
