@@ -1,5 +1,5 @@
-//! Parses connection strings like libpq, but the default `sslmode` of a remote server is `verify-full`. `tokio-postgres` does most of the
-//! parsing, but lacks the TLS settings for certificates.
+//! Parses connection strings like libpq, but the default `sslmode` is `verify-full`, or `disable` if all hosts are local.
+//! `tokio-postgres` does most of the parsing, but lacks the TLS settings for certificates.
 
 use std::path::PathBuf;
 
@@ -117,7 +117,7 @@ impl ConnectionString {
 
 /// One connection string for each host, in order, for drivers that have their own parser and support only one host.
 pub fn urls(config: &Config, trust: Option<&Trust>) -> Vec<String> {
-    let (mode, roots) = match trust {
+    let (mode, roots) = match trust.filter(|_| config.get_ssl_mode() != SslMode::Disable) {
         None => ("disable", None),
         Some(Trust::Anyone) if config.get_ssl_mode() == SslMode::Prefer => ("prefer", None),
         Some(Trust::Anyone) => ("require", None),

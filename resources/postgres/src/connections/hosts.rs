@@ -9,7 +9,7 @@ use futures::stream::FuturesUnordered;
 use rand::seq::SliceRandom as _;
 use tokio::time::timeout;
 use tokio_postgres::Config;
-use tokio_postgres::config::{Host, LoadBalanceHosts};
+use tokio_postgres::config::{Host, LoadBalanceHosts, SslMode};
 
 pub(super) fn count_hosts(config: &Config) -> usize {
     config.get_hosts().len().max(config.get_hostaddrs().len())
@@ -27,6 +27,8 @@ pub(super) fn split_hosts(config: &Config) -> Vec<Config> {
         let mut single = without_hosts(config);
         match host {
             Host::Tcp(name) => single.host(name),
+            // The server refuses TLS on a Unix socket. An address in `hostaddr` replaces the socket.
+            Host::Unix(folder) if addresses.is_empty() => single.host_path(folder).ssl_mode(SslMode::Disable),
             Host::Unix(folder) => single.host_path(folder),
         };
         if let Some(address) = addresses.get(index) {
@@ -115,12 +117,15 @@ mod tests {
         let settings = "user=u password=p dbname=d options=o application_name=n sslmode=require sslnegotiation=direct \
                         connect_timeout=1 tcp_user_timeout=2 keepalives=0 keepalives_idle=3 keepalives_interval=4 keepalives_retries=5 \
                         target_session_attrs=read-write channel_binding=require";
-        let config = |hosts: &str| format!("{hosts} {settings}").parse::<Config>().unwrap();
+        let config = |hosts: &str| format!("{settings} {hosts}").parse::<Config>().unwrap();
         for (hosts, expected) in [
-            ("host=a,/b port=1", ["host=a port=1", "host=/b port=1"].as_slice()),
             (
-                "host=a,b hostaddr=::1,::2 port=1,2",
-                &["host=a hostaddr=::1 port=1", "host=b hostaddr=::2 port=2"],
+                "host=a,/b port=1",
+                ["host=a port=1", "host=/b port=1 sslmode=disable"].as_slice(),
+            ),
+            (
+                "host=a,/b hostaddr=::1,::2 port=1,2",
+                &["host=a hostaddr=::1 port=1", "host=/b hostaddr=::2 port=2"],
             ),
             ("host=a,b port=1,2,3", &["host=a,b port=1,2,3"]),
         ] {

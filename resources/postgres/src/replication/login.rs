@@ -29,7 +29,7 @@ impl Replication {
             Some(Host::Tcp(name)) => name.as_str(),
             _ => "",
         };
-        let socket = match tls {
+        let socket = match tls.filter(|_| config.get_ssl_mode() != SslMode::Disable) {
             Some(tls) => encrypt(socket, config.get_ssl_mode(), tls, name).await?,
             None => socket,
         };

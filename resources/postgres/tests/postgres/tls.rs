@@ -1,10 +1,11 @@
 //! TLS connections. The test installs a certificate on the common server.
 
 use local_processes::PostgresServer;
+use unanimo_participant::ResourceManager as _;
 use unanimo_postgres::{Connector, Driver as _, Roots, Trust};
 
 use crate::driver::{ACCEPTS_OTHER_NAMES, Driver, Postgres};
-use crate::support::{SERVER, World, fresh_folder};
+use crate::support::{Plan, Plans, SERVER, World, fresh_folder, yes};
 
 #[tokio::test]
 async fn server_certificates_are_verified() {
@@ -173,4 +174,29 @@ async fn a_certificate_that_only_libpq_accepts_names_the_remedy() {
         let error = Postgres::connect_with(options).await.err().unwrap().to_string();
         assert!(error.contains(kind) && error.contains("version 3"), "{error}");
     }
+}
+
+#[tokio::test]
+async fn a_unix_socket_among_other_hosts_needs_no_tls() {
+    let folder = fresh_folder();
+    let sockets = folder.to_str().unwrap();
+    let server = PostgresServer::start(&folder, &[("unix_socket_directories", sockets)]).unwrap();
+    let world = World::at(&server.url("postgres"), "socket").await;
+    let user: String = world
+        .client
+        .query_one("select session_user::text", &[])
+        .await
+        .unwrap()
+        .get(0);
+    let mut options = world.options();
+    // The server has no certificate, so only its socket is usable.
+    options.url = format!(
+        "host=127.0.0.1,{sockets} port={} user={user} dbname=postgres sslmode=require connect_timeout=60",
+        server.port()
+    );
+    let connector = Connector::new(&options.url, None, "log").await.unwrap();
+    connector.replicate().await.unwrap();
+    let service = Postgres::connect_with(options).await.unwrap().reservation(Plans);
+    service.prepared().await.unwrap();
+    yes(&service, 1, Plan::new([&[], &[], &[]]).bytes()).await;
 }
