@@ -74,7 +74,8 @@ pub trait Reservation: Send + Sync + 'static {
 
     /// Applies the operation's visible effects. Runs at read committed, whatever the server's default, and so takes no gap locks.
     ///
-    /// If the process freezes or is cut off meanwhile, the server keeps the method's row locks for 30 s.
+    /// If the process freezes or is cut off meanwhile, the server keeps the method's row locks for 30 s, or for about 6 s if
+    /// another process shares the journal.
     ///
     /// # Errors
     ///
@@ -118,9 +119,14 @@ pub trait Reservation: Send + Sync + 'static {
 pub struct Reservations<R> {
     database: Arc<Database>,
     service: Arc<R>,
-    statements: Arc<DecisionStatements>,
-    priority: Arc<ConfirmPriority>,
-    group_commit: Arc<GroupCommit>,
+    decisions: Arc<Decisions>,
+}
+
+/// What the decisions of a process share.
+struct Decisions {
+    statements: DecisionStatements,
+    priority: ConfirmPriority,
+    group_commit: GroupCommit,
 }
 
 impl<R> Clone for Reservations<R> {
@@ -128,9 +134,7 @@ impl<R> Clone for Reservations<R> {
         Self {
             database: Arc::clone(&self.database),
             service: Arc::clone(&self.service),
-            statements: Arc::clone(&self.statements),
-            priority: Arc::clone(&self.priority),
-            group_commit: Arc::clone(&self.group_commit),
+            decisions: Arc::clone(&self.decisions),
         }
     }
 }
@@ -147,9 +151,11 @@ impl<R: Reservation> Reservations<R> {
     pub(crate) fn new(database: Arc<Database>, service: R) -> Self {
         Self {
             service: Arc::new(service),
-            statements: Arc::new(DecisionStatements::new(database.names())),
-            priority: Arc::default(),
-            group_commit: Arc::new(GroupCommit::new(database.names())),
+            decisions: Arc::new(Decisions {
+                statements: DecisionStatements::new(database.names()),
+                priority: ConfirmPriority::default(),
+                group_commit: GroupCommit::new(database.names()),
+            }),
             database,
         }
     }
@@ -170,8 +176,8 @@ impl<R: Reservation> Reservations<R> {
         if reason.starts_with(BUSY) || reason.starts_with(ENDED) {
             return None;
         }
-        self.group_commit.flush();
-        let has_overtaken = self.priority.wait_for_overtaken(refused).await;
+        self.decisions.group_commit.flush();
+        let has_overtaken = self.decisions.priority.wait_for_overtaken(refused).await;
         let search = match needs_resources {
             true => self.make_room(reason).await,
             false => None,
@@ -272,7 +278,7 @@ impl<R: Reservation> ResourceManager for Reservations<R> {
         transaction: TransactionId,
         operation: Bytes,
     ) -> Result<Preparation, ResourceError> {
-        let running = self.priority.begin_reserve();
+        let running = self.decisions.priority.begin_reserve();
         let vote = self.reserve(transaction, operation.clone()).await?;
         let Preparation::No { reason } = &vote else {
             return Ok(vote);
@@ -306,7 +312,7 @@ impl<R: Reservation> ResourceManager for Reservations<R> {
         }
         let is_confirmed = self.confirm(transaction).await?;
         self.database.branches().remove(transaction);
-        self.group_commit.forget(transaction);
+        self.decisions.group_commit.forget(transaction);
         if !is_confirmed {
             let missing = "the server has no reservation for the transaction";
             return Err(ResourceError::promise_lost(missing));
@@ -369,8 +375,8 @@ impl<R: Reservation> ResourceManager for Reservations<R> {
     async fn settle(&self, transaction: TransactionId, settlement: Settlement) -> Result<(), ResourceError> {
         let names = self.database.names();
         let end = match settlement {
-            Settlement::Commit => &self.statements.confirm,
-            Settlement::Abort => &self.statements.cancel,
+            Settlement::Commit => &self.decisions.statements.confirm,
+            Settlement::Abort => &self.decisions.statements.cancel,
         };
         // Both checks are needed: a lost reservation has no stored operation that names its holds, and a reservation of another run may
         // have holds although this run has not enabled them.
@@ -387,7 +393,7 @@ impl<R: Reservation> ResourceManager for Reservations<R> {
             }
         }
         self.database.branches().remove(transaction);
-        self.group_commit.forget(transaction);
+        self.decisions.group_commit.forget(transaction);
         Ok(())
     }
 

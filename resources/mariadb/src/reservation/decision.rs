@@ -23,12 +23,12 @@ impl<R: Reservation> Reservations<R> {
         let Some(linger) = self
             .service
             .confirm_linger()
-            .filter(|_| self.group_commit.admit(transaction))
+            .filter(|_| self.decisions.group_commit.admit(transaction))
         else {
-            let _deferred = self.priority.begin_confirm().await;
+            let _deferred = self.decisions.priority.begin_confirm().await;
             return self.end(transaction, End::Confirm).await;
         };
-        let _deferred = self.priority.defer();
+        let _deferred = self.decisions.priority.defer();
         match self.confirm_in_batch(transaction, linger).await {
             BatchOutcome::Committed => Ok(true),
             BatchOutcome::Ended => Err(self.partly_applied(transaction)),
@@ -82,21 +82,23 @@ impl<R: Reservation> Reservations<R> {
     /// the service would affect other transactions.
     fn partly_applied(&self, transaction: TransactionId) -> ResourceError {
         if self.service.confirm_linger().is_some() {
-            self.group_commit.disable(&self.database.names().participant);
+            self.decisions
+                .group_commit
+                .disable(&self.database.names().participant);
         }
         ResourceError::promise_lost(format!(
             "a confirm or cancel ended its SQL transaction itself (COMMIT, ROLLBACK, or a statement that commits), or continued after a \
              deadlock, so this decision may be partly applied. Complete it by hand, and settle it; or undo it, run `{}`, and restart the \
              corrected service",
-            self.statements.clear_intent(transaction)
+            self.decisions.statements.clear_intent(transaction)
         ))
     }
 
     /// The statement that records the end of a reservation in its locked row.
     fn end_statement(&self, end: End) -> &str {
         match end {
-            End::Confirm => &self.statements.confirm_locked,
-            End::Cancel => &self.statements.cancel,
+            End::Confirm => &self.decisions.statements.confirm_locked,
+            End::Cancel => &self.decisions.statements.cancel,
         }
     }
 
@@ -104,7 +106,7 @@ impl<R: Reservation> Reservations<R> {
     /// with an [`end_statement`](Self::end_statement).
     async fn lock(&self, transaction: TransactionId) -> Result<(Session, Option<LockedRow>), ResourceError> {
         let key = key(transaction);
-        let start = Start::EarlyWith(&self.statements.lock, &key);
+        let start = Start::EarlyWith(&self.decisions.statements.lock, &key);
         let (session, found) = self.database.finish_reading(start).await?;
         Ok((session, found.into_iter().next().and_then(LockedRow::new)))
     }

@@ -79,7 +79,10 @@ impl<R: Reservation> Reservations<R> {
         linger: Duration,
     ) -> BatchOutcome {
         let run = |batch| async {
-            let (admission, participant) = (&self.group_commit.admission, &self.database.names().participant);
+            let (admission, participant) = (
+                &self.decisions.group_commit.admission,
+                &self.database.names().participant,
+            );
             let committed = self.run_batch(batch).await;
             count_group_commit(participant, &committed);
             match committed {
@@ -90,16 +93,20 @@ impl<R: Reservation> Reservations<R> {
                 }
             }
         };
-        self.group_commit.queue.join(transaction, linger, run).await
+        self.decisions
+            .group_commit
+            .queue
+            .join(transaction, linger, run)
+            .await
     }
 
     async fn run_batch(&self, batch: Vec<QueuedConfirm>) -> Result<(), ResourceError> {
-        let (database, statements) = (&self.database, &self.group_commit.statements);
+        let (database, statements) = (&self.database, &self.decisions.group_commit.statements);
         let _permit = database
             .decision_queue()
             .admit_batch(batch.len(), TIMEOUT)
             .await?;
-        if self.group_commit.admission.is_disabled() {
+        if self.decisions.group_commit.admission.is_disabled() {
             return Err(ResourceError::unavailable("disabled while the batch was waiting"));
         }
         let all = batch_keys(batch.iter().map(|call| call.transaction));
@@ -132,7 +139,7 @@ impl<R: Reservation> Reservations<R> {
                 "no reservation is available to the batch".to_owned(),
             ));
         }
-        let statements = &self.group_commit.statements;
+        let statements = &self.decisions.group_commit.statements;
         session.change(&statements.set_intents, keys(batch)).await?;
         let (deadline, mut begun) = (Instant::now() + MAX_DURATION, 0);
         for confirm in batch.iter().take_while(|_| Instant::now() < deadline) {

@@ -76,7 +76,7 @@ impl<R: Reservation> Holds<R> {
             Ok(operation) => operation,
             Err(error) => return Ok(Vote::no(format!("malformed operation: {error}"))),
         };
-        let running = self.reservations.priority.begin_reserve();
+        let running = self.reservations.decisions.priority.begin_reserve();
         let vote = self.reserve(hold, &bytes, &operation, time).await?;
         let Vote::No { reason } = &vote else {
             return Ok(vote);
@@ -166,18 +166,14 @@ impl<R: Reservation> Reservations<R> {
             let Self {
                 database,
                 service,
-                statements,
-                priority,
-                group_commit,
+                decisions,
             } = self.clone();
             let database = Arc::downgrade(&database);
             let search = move |database| {
                 let reservations = Self {
                     database,
                     service: Arc::clone(&service),
-                    statements: Arc::clone(&statements),
-                    priority: Arc::clone(&priority),
-                    group_commit: Arc::clone(&group_commit),
+                    decisions: Arc::clone(&decisions),
                 };
                 async move { reservations.end_expired().await }
             };
