@@ -10,12 +10,12 @@ pub(crate) fn log_recorded(entry: &AuditEntry) {
     log(entry, "command of an operator");
 }
 
-/// Logs an entry that is missing from the audit trail, because the cluster has no audit trail yet or could not record the entry. Only the
-/// node that received the command logs it.
+/// Logs an entry that may be missing from the audit trail: the caller has no certificate, the cluster has no audit trail yet, or it has not
+/// confirmed the entry. Only the node that received the command logs it.
 pub(crate) fn log_unrecorded(entry: &AuditEntry) {
     log(
         entry,
-        "command of an operator is missing from the audit trail: this log line is its only record",
+        "command of an operator is not confirmed in the audit trail: this log line may be its only record",
     );
 }
 

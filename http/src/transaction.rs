@@ -33,8 +33,8 @@ pub(crate) struct Loan<C> {
 pub enum NoTransaction {
     /// The layer has lent no connection of this type.
     #[error(
-        "the request has no transaction of type {connection}: wrap this route in an Idempotency layer for that database; GET and \
-         HEAD requests have no transaction"
+        "the request has no transaction of type {connection}: wrap this route in an Idempotency layer for that database; GET, \
+         HEAD, OPTIONS and TRACE requests have no transaction"
     )]
     Missing {
         /// The type of the connection.
