@@ -14,7 +14,7 @@ use crate::sql::{BoxError, Dialect, Sql as _, Value};
 use crate::statement::Statement;
 
 /// Timeout for a few statements, including the wait for a connection.
-const TIMEOUT: Duration = Duration::from_secs(30);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A first statement for sessions on MariaDB. With its default isolation level a locking read or a delete locks the gaps between rows, and
 /// transactions that insert into them would wait or deadlock.
@@ -244,12 +244,23 @@ fn lock<C>(idle: &Mutex<Vec<C>>) -> MutexGuard<'_, Vec<C>> {
 }
 
 /// Begins a transaction in which each statement sees what the previous owner of a lock has committed, whatever the database's default
-/// isolation level. On MariaDB the session has to begin with [`READ_COMMITTED`].
+/// isolation level. On MariaDB the session has to begin with [`READ_COMMITTED`]. For use within [`with_default_timeout`].
 pub(crate) async fn begin_read_committed(sql: &mut impl Connection) -> Result<(), BoxError> {
     sql.begin().await?;
     if sql.dialect() == Dialect::Postgres {
         sql.execute("set transaction isolation level read committed", &[])
             .await?;
+    }
+    limit_idle_time(sql, TIMEOUT).await
+}
+
+/// Makes PostgreSQL roll back the open transaction once it has been idle for this long. TCP keepalive does not detect a paused process,
+/// and a service's own driver may not enable it. Does nothing on MariaDB, where the timeout is a setting of the session.
+pub(crate) async fn limit_idle_time(sql: &mut impl Connection, timeout: Duration) -> Result<(), BoxError> {
+    if sql.dialect() == Dialect::Postgres {
+        let milliseconds = i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX).to_string();
+        let set = "select set_config('idle_in_transaction_session_timeout', $1, true)";
+        sql.execute(set, &[Value::Text(&milliseconds)]).await?;
     }
     Ok(())
 }

@@ -17,7 +17,7 @@ pub struct ConsumerOptions {
     /// Initial backoff after a failed attempt: 100 ms by default. It quadruples with each further failure, up to ten minutes.
     pub pause: Duration,
     /// Timeout of a handler: a minute by default. After it the handler is dropped, the attempt counts as failed, and the message becomes
-    /// a dead letter.
+    /// a dead letter. A handler whose SQL transaction idles for more than five minutes also needs a longer idle timeout at the server.
     pub handler_timeout: Duration,
     /// Grace period for running handlers when the consumer stops: ten seconds by default. Then they are dropped, and their messages are
     /// redelivered.

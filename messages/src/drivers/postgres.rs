@@ -14,6 +14,10 @@ use super::tokio_postgres::{StatementCache, parameters, typed};
 use crate::database::{Column, Connection, Database, Row, begin_in_steps};
 use crate::sql::{BoxError, Dialect, Sql, Value};
 
+/// Releases the locks of a paused process, whose kernel keeps answering the server's keepalive probes.
+const DEFAULT_IDLE_TIMEOUT: &str = "select set_config('idle_in_transaction_session_timeout', '5min', false) \
+                                    where current_setting('idle_in_transaction_session_timeout') = '0'";
+
 impl Sql for Branch {
     fn dialect(&self) -> Dialect {
         Dialect::Postgres
@@ -25,6 +29,9 @@ impl Sql for Branch {
 }
 
 /// A service's PostgreSQL database, for a [`Consumer`](crate::Consumer) and its handler.
+///
+/// The server ends a handler's transaction that is idle for five minutes, or for `idle_in_transaction_session_timeout` if that is not zero.
+/// Behind a pooler only that setting applies.
 #[derive(Clone)]
 pub struct PostgresConnector(Arc<Connector>);
 
@@ -45,10 +52,14 @@ impl Database for PostgresConnector {
     type Connection = PostgresConnection;
 
     async fn connect(&self) -> Result<PostgresConnection, BoxError> {
+        // Boxed, because the future of a login is large, and every caller's future would contain it.
+        let connection = Box::pin(self.0.connect()).await?;
+        if !self.0.is_pooled() {
+            connection.client().batch_execute(DEFAULT_IDLE_TIMEOUT).await?;
+        }
         Ok(PostgresConnection {
             pipeline: Pipeline::default(),
-            // Boxed, because the future of a login is large, and every caller's future would contain it.
-            connection: Arc::new(Box::pin(self.0.connect()).await?),
+            connection: Arc::new(connection),
             statements: (!self.0.is_pooled()).then(StatementCache::default),
             named: Vec::new(),
             has_begun: false,

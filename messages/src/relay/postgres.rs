@@ -49,6 +49,14 @@ const SETTINGS: &str = "set enable_seqscan = off; set enable_bitmapscan = off; s
                         set jit = off; set max_parallel_workers_per_gather = 0; set plan_cache_mode = force_generic_plan; \
                         set synchronous_commit = off; set statement_timeout = '60s'; set lock_timeout = '30s'";
 
+/// After this idle time the server closes the session of a paused relay, so that another one takes over. Even under backpressure a live
+/// relay runs a query every ten seconds.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Sets the session's idle timeout to `$1`. PostgreSQL 13 lacks the setting.
+const LIMIT_IDLE_SESSION: &str =
+    "select set_config(name, $1, false) from pg_settings where name = 'idle_session_timeout'";
+
 /// The lock that allows only one active relay for a table `unanimo_outbox`, of which each schema may have one. Returns the table's OID,
 /// or null if another relay has the lock.
 const LOCK: &str = "select case when pg_try_advisory_lock(hashtextextended('unanimo_outbox', outbox::bigint)) then outbox end \
@@ -156,7 +164,11 @@ impl PostgresDatabase {
 
     pub(crate) async fn connect(&self) -> Result<PostgresOutbox, BoxError> {
         let sql = with_timeout(TIMEOUT, self.connector.connect()).await?;
-        with_timeout(TIMEOUT, sql.client().batch_execute(POSTGRES_READ_COMMITTED)).await?;
+        let settings = format!(
+            "{POSTGRES_READ_COMMITTED}; set idle_in_transaction_session_timeout = {}",
+            IDLE_TIMEOUT.as_millis()
+        );
+        with_timeout(TIMEOUT, sql.client().batch_execute(&settings)).await?;
         Ok(PostgresOutbox {
             sql,
             source: self.source.clone(),
@@ -217,6 +229,10 @@ impl OutboxDatabase for PostgresDatabase {
     async fn open(&self, answered_at: &watch::Sender<Instant>) -> Result<PostgresStore, BoxError> {
         let outbox = self.connect().await?;
         with_timeout(TIMEOUT, outbox.sql.client().batch_execute(SETTINGS)).await?;
+        let idle_timeout = IDLE_TIMEOUT + self.log_pause.unwrap_or_default();
+        outbox
+            .query(LIMIT_IDLE_SESSION, &[&idle_timeout.as_millis().to_string()])
+            .await?;
         for table in tables(Dialect::Postgres) {
             let statements = format!("select {};\n{}", schema::LOCK, table.statements.join(";\n"));
             let created = self.connector.create_table(&outbox.sql, table.name, &statements);

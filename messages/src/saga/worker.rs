@@ -12,18 +12,19 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use unanimo_core::error_chain;
 
-use super::Saga;
 use super::command::Command;
 use super::plan::after;
 use super::record::{Record, Status, now};
 use super::step::{Action, Progress};
 use super::tables;
+use super::{STORE_TIMEOUT, Saga};
 use crate::consumer::{PermanentError, guard};
 use crate::database::{Connection as _, Database, with_timeout};
 use crate::dead_letters::{command_ordering_key, excerpt, is_retry_requested};
 use crate::inbox::{Inbox, Mark};
 use crate::message::Message;
 use crate::outbox::MAX_PAYLOAD;
+use crate::pool::limit_idle_time;
 use crate::sql::{BoxError, Dialect, Sql as _};
 
 /// After a deadlock MariaDB rolls back the whole transaction, but the step may ignore the error and continue. Without autocommit its next
@@ -85,6 +86,7 @@ impl<D: Database, S: Serialize + DeserializeOwned + Send + 'static> Worker<D, S>
             sql.execute(SAVEPOINT, &[]).await?;
         } else {
             sql.begin().await?;
+            limit_idle_time(&mut sql, self.step_timeout.saturating_add(STORE_TIMEOUT)).await?;
         }
         Ok(sql)
     }

@@ -1,13 +1,68 @@
-//! Consumers that crash within a transaction. Their marks must not stay locked, because the broker delivers the messages to other
+//! Consumers that crash or pause within a transaction. Their marks must not stay locked, because the broker delivers the messages to other
 //! processes.
+
+use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::runtime::Builder;
 use tokio::time::timeout;
-use unanimo_messages::{Connection as _, Database as _, Dialect, Inbox};
+use unanimo_messages::saga::{Progress, Saga, Status, Step};
+use unanimo_messages::{BoxError, Connection as _, ConsumerOptions, Database as _, Dialect, Inbox};
 
+use super::consumers::quick;
+use super::crashing_database::CrashingSession;
+use super::sagas::{Order, Shop, wait_for};
 use super::session::Service;
 use super::world::{World, message};
 use crate::servers::TIMEOUT;
+
+const IDLE_SECONDS: &str =
+    "select setting::bigint / 1000 from pg_settings where name = 'idle_in_transaction_session_timeout'";
+
+#[tokio::test]
+async fn a_handler_on_postgresql_gets_a_default_idle_timeout() {
+    let world = World::new(Dialect::Postgres, "idle_handler").await;
+    assert_eq!(world.integers(IDLE_SECONDS).await, [300]);
+    world
+        .run("alter database idle_handler set idle_in_transaction_session_timeout = '1h'")
+        .await;
+    assert_eq!(world.integers(IDLE_SECONDS).await, [3600]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_transactions_of_a_saga_idle_no_longer_than_their_callers_wait() {
+    let shop = Shop::start(World::new(Dialect::Postgres, "idle_saga").await).await;
+    let wait = async |_: &mut CrashingSession, _: &mut Order| -> Result<Progress, BoxError> {
+        Ok(Progress::Waiting)
+    };
+    let (saga, sagas) = (
+        Arc::new(Saga::new("orders").step(Step::new("wait", wait))),
+        shop.sagas("orders"),
+    );
+    assert!(shop.begin(&saga, "1").await);
+    let record = format!(
+        "create table timeouts (seconds bigint); \
+         create function note() returns trigger language plpgsql as $$ begin insert into timeouts {IDLE_SECONDS}; return null; end $$; \
+         create trigger note after insert on unanimo_outbox for each row execute function note(); \
+         create trigger note after update on unanimo_sagas for each row execute function note()"
+    );
+    shop.world.run(&record).await;
+    sagas.compensate("1").await.unwrap();
+    let options = ConsumerOptions {
+        handler_timeout: Duration::from_secs(1000),
+        ..quick()
+    };
+    let process = shop.run(&saga, "orders", shop.database(), options);
+    wait_for(&sagas, "1", Status::Compensated).await;
+    process.abort();
+    // The operator's command, and the steps.
+    assert_eq!(
+        shop.world
+            .integers("select min(seconds), max(seconds) from timeouts")
+            .await,
+        [30, 1030]
+    );
+}
 
 #[tokio::test]
 async fn servers_end_the_transaction_of_a_lost_machine() {

@@ -3,6 +3,8 @@
 use std::net::TcpListener;
 use std::time::{Duration, SystemTime};
 
+use tokio::runtime::Builder;
+use tokio::sync::oneshot;
 use unanimo_messages::{Message, Outbox, Refusals, Relay, RelayOptions};
 
 use super::broker::{Answer, RefusingBroker};
@@ -18,6 +20,7 @@ on_both_databases![
     a_backlog_of_a_stopped_key_blocks_no_other_key,
     a_full_queue_stops_only_its_topic,
     another_relay_takes_over,
+    another_relay_takes_over_from_a_paused_one,
     a_relay_reconnects_to_its_database,
     a_backlog_keeps_its_order,
 ];
@@ -295,6 +298,28 @@ async fn another_relay_takes_over(world: TestOutbox) {
         ["a3"],
         "confirmed messages must not be resent"
     );
+}
+
+async fn another_relay_takes_over_from_a_paused_one(world: TestOutbox) {
+    let (outbox, (paused, is_paused), (_exit, exits)) =
+        (world.clone(), oneshot::channel(), oneshot::channel::<()>());
+    // A runtime without worker threads simulates the process: it runs only within `block_on`, and keeps its connections.
+    std::thread::spawn(move || {
+        let process = Builder::new_current_thread().enable_all().build().unwrap();
+        let _relay = process.block_on(async {
+            let relay = outbox.relay(&RefusingBroker::default()).await;
+            outbox.commit("a1").await;
+            outbox.wait_for(WAITING, 0).await;
+            relay
+        });
+        paused.send(()).unwrap();
+        let _ = exits.blocking_recv();
+    });
+    is_paused.await.unwrap();
+    let broker = RefusingBroker::default();
+    let _standby = world.relay(&broker).await;
+    world.commit("a2").await;
+    assert_eq!(broker.texts(1).await, ["a2"]);
 }
 
 async fn a_relay_reconnects_to_its_database(world: TestOutbox) {
