@@ -204,6 +204,31 @@ async fn prepare_fails_over_if_a_process_dies_or_hangs() {
     }
 }
 
+/// A process that has lost its database still answers probes.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_pending_call_fails_over_when_its_address_is_deregistered() {
+    let cluster = TestCluster::start(1).await;
+    let stock = TestParticipant::start(&cluster, "stock").await;
+    without_backoff(async || {
+        let orders = Service::start(&cluster).await;
+        orders.change(|process| process.vote = None);
+        let transaction = new_transaction();
+        let submitted = submit(&cluster, transaction, [orders.member(), &stock]);
+        let (outcome, ()) = tokio::join!(submitted, async {
+            let prepare = ReceivedMessage::prepare(transaction, Some("x"));
+            let first = orders.until_received(&prepare, None).await;
+            let other = &orders.processes[(first + 1) % 3].participant;
+            other.change(|process| process.vote = Some(Vote::Yes));
+            register(&cluster, &orders.name, [other.address()], 2)
+                .await
+                .unwrap();
+        });
+        assert_eq!(outcome, Decision::Commit);
+        status_of(&cluster, &orders.name).await.last_error
+    })
+    .await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn delivery_fails_over_if_the_process_that_promised_dies_or_hangs() {
     let cluster = TestCluster::start(1).await;

@@ -339,10 +339,19 @@ impl Participants {
         Ok(known.is_some_and(|known| known.is_lost()))
     }
 
-    /// Drops the connections to addresses that are missing from the participant's registration.
+    /// Drops the connections to addresses that are missing from the participant's registration. With a shared journal their pending calls
+    /// fail over, because a process that has lost its database answers probes, but no calls.
     pub(crate) fn drop_stale_connections(&self, participant: &ParticipantId, addresses: &Addresses) {
-        if let Some(known) = self.connections().get_mut(participant) {
-            known.retain(|connection| addresses.iter().any(|address| address == connection.address()));
+        let mut connections = self.connections();
+        let Some(known) = connections.get_mut(participant) else {
+            return;
+        };
+        for stale in known.extract_if(.., |known| {
+            addresses.iter().all(|address| address != known.address())
+        }) {
+            if let Addresses::Shared(_) = addresses {
+                stale.fail_calls();
+            }
         }
     }
 

@@ -93,6 +93,11 @@ impl ParticipantConnection {
         self.liveness.dead().is_cancelled()
     }
 
+    /// Makes all calls fail, as if the connection were dead.
+    pub(super) fn fail_calls(&self) {
+        self.liveness.dead().cancel();
+    }
+
     /// Whether further calls need a new connection. Calls in flight finish on the old connection.
     pub(super) fn is_outdated(&self, renewals: u64) -> bool {
         // The connection to a failing address is kept, because it records the failure.

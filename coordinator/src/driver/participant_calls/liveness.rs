@@ -155,7 +155,9 @@ async fn probe(mut channel: Channel) -> bool {
 
 /// Error of calls over a dead connection. They may have been carried out.
 pub(super) fn connection_is_dead() -> Status {
-    Status::unavailable("connection dead: no reply for two seconds, not even to a probe; reconnecting")
+    Status::unavailable(
+        "connection dead: no reply for two seconds, not even to a probe, or its address was deregistered; reconnecting",
+    )
 }
 
 #[cfg(test)]
