@@ -120,6 +120,7 @@ mod coordinator_client;
 #[doc(hidden)]
 pub mod database;
 mod error;
+mod failure_log;
 mod lifecycle;
 mod metrics;
 mod observer;

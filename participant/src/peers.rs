@@ -7,7 +7,11 @@ use tonic::transport::Channel;
 use unanimo_core::{BranchInput, ClusterId, ParticipantId, TransactionId};
 use unanimo_proto::transport::{Clock, Connector, MAX_MESSAGE_BYTES};
 use unanimo_proto::v1::participant_client::ParticipantClient;
-use unanimo_proto::{AbortMessage, ParticipantAnswer, ParticipantReply, PrepareMessage, PrepareVote};
+use unanimo_proto::{
+    AbortMessage, ParticipantAnswer, ParticipantReply, PrepareMessage, PrepareVote, describe,
+};
+
+use crate::failure_log::FailureLog;
 
 /// Maximum number of cached channels. A full cache is cleared, because some channels lead to processes that have died.
 const MAX_CHANNELS: usize = 64;
@@ -26,6 +30,7 @@ pub(crate) struct Peers {
     connector: Arc<dyn Connector>,
     clock: Arc<dyn Clock>,
     channels: Mutex<HashMap<String, Channel>>,
+    failures: FailureLog,
 }
 
 /// Drop guard: removes a cached channel if its call is cancelled. The connection may be dead, and TCP takes a quarter of an hour to detect
@@ -54,6 +59,7 @@ impl Peers {
             connector,
             clock,
             channels: Mutex::default(),
+            failures: FailureLog::default(),
         }
     }
 
@@ -109,7 +115,12 @@ impl Peers {
                 None
             }
             Err(error) => {
-                tracing::debug!(%transaction, address, %error, "forwarding to another process of the participant failed");
+                if let Some(omitted) = self.failures.admit() {
+                    tracing::warn!(
+                        %transaction, address, error = describe(&error), omitted,
+                        "forwarding to another process of the participant failed; if this lasts, check that they can reach each other"
+                    );
+                }
                 None
             }
         }

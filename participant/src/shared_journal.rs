@@ -5,6 +5,7 @@
 
 use std::future::ready;
 use std::pin::Pin;
+use std::time::Duration;
 
 use bytes::Bytes;
 use unanimo_core::table::{ClusterIdentity, Witness};
@@ -18,6 +19,9 @@ pub const UNREGISTERED: &str = "the database server's data is not registered yet
 /// Why a closed transaction is refused.
 pub const CLOSED: &str = "the transaction is closed: its outcome may be forgotten";
 
+/// Interval of a process's heartbeats in the shared journal, and of its search for promises to adopt.
+pub(crate) const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
+
 /// A running call of a [`SharedJournal`].
 pub type JournalFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, ResourceError>> + Send + 'a>>;
 
@@ -29,6 +33,8 @@ pub type JournalFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, ResourceEr
 /// journal's position before any promise is made in that generation (R11).
 pub trait SharedJournal: Send + Sync + 'static {
     /// Heartbeat of this process, which serves at this address. Returns the state that all processes share. Called every second.
+    ///
+    /// It should also kill the database sessions of processes whose heartbeats have stopped, so that their locks are released.
     fn heartbeat<'a>(&'a self, address: &'a str) -> JournalFuture<'a, SharedState>;
 
     /// Records that the cluster has confirmed this generation. No transaction is promised before that.

@@ -200,7 +200,11 @@ impl SharedBranches {
                     permit.take();
                     let is_own = by.is_none();
                     let peer_answer = match by {
-                        Some(address) => shared.peers.forward(&address, transaction, input).await,
+                        Some(address) => {
+                            self.calls
+                                .forward_to_holder(shared, &address, transaction, input)
+                                .await
+                        }
                         None => None,
                     };
                     // The local operation has to be aborted, too.

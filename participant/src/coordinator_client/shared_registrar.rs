@@ -22,11 +22,8 @@ use crate::backoff::Jitter;
 use crate::branch::{Branches, SharedBranches};
 use crate::lifecycle::Lifecycle;
 use crate::resource_manager::{CallSupervisor, SharedCalls};
-use crate::shared_journal::SharedState;
+use crate::shared_journal::{HEARTBEAT_INTERVAL, SharedState};
 use crate::{ParticipantOptions, ResourceError, StopReason};
-
-/// Interval of a process's heartbeats in the shared journal, and of its search for promises to adopt.
-const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Maintains the registration of a participant whose processes share a journal. It registers the addresses of all processes whenever they
 /// change, and each generation of the journal before that generation's first promise (R11).

@@ -4,7 +4,6 @@ mod any_resource_manager;
 mod api;
 mod calls;
 mod ended_transactions;
-mod failure_log;
 mod missing_holds;
 mod pending_sync;
 mod restore;

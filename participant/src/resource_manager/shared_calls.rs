@@ -6,8 +6,8 @@ use unanimo_core::table::Witness;
 use unanimo_core::{Generation, ParticipantId, TransactionId};
 use unanimo_proto::transport::Clock;
 
-use super::failure_log::FailureLog;
 use crate::ResourceError;
+use crate::failure_log::FailureLog;
 use crate::peers::Peers;
 use crate::shared_journal::{SharedJournal, SharedState};
 

@@ -11,9 +11,9 @@ use futures::future::BoxFuture;
 use unanimo_core::participant::Backoff;
 use unanimo_core::{BUSY, TransactionId, error_chain};
 
-use super::failure_log::FailureLog;
 use crate::backoff::Jitter;
 use crate::blocking::run_blocking;
+use crate::failure_log::FailureLog;
 use crate::lifecycle::Lifecycle;
 use crate::resource_error::LostPromise;
 use crate::statistics::Counters;

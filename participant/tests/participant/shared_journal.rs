@@ -795,6 +795,28 @@ async fn a_frozen_holder_delays_a_branch_only_until_its_deadline() {
 }
 
 #[tokio::test]
+async fn a_forwarded_message_is_answered_once_its_frozen_holder_has_lost_the_branch() {
+    let (coordinator, journal) = (FakeCoordinator::start(), Journal::new());
+    let (_participant, peer) = start(&coordinator, journal.clone()).await;
+    let frozen = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let (prepared, aborted) = (transaction(2), transaction(3));
+    for held in [prepared, aborted] {
+        let by = Some(frozen.local_addr().unwrap().to_string());
+        journal.promises.lock().unwrap().insert(held, Lookup::Held { by });
+    }
+    let fence = async |held| {
+        let connection = frozen.accept().await.unwrap();
+        journal.promises.lock().unwrap().remove(&held);
+        connection
+    };
+    let message = Peer::message(prepared, Some("x"));
+    let (voted, _open) = tokio::join!(peer.prepare_message(&message), fence(prepared));
+    assert_eq!(voted.unwrap().vote, Vote::Yes);
+    let (acknowledged, _open) = tokio::join!(peer.abort(aborted), fence(aborted));
+    acknowledged.unwrap();
+}
+
+#[tokio::test]
 async fn a_connection_to_a_silent_holder_is_replaced() {
     let coordinator = FakeCoordinator::start();
     let journal = Journal::new();
@@ -853,6 +875,28 @@ async fn an_unwritable_settled_commit_does_not_block_a_shutdown() {
     assert!(journal.has_left.load(Ordering::Relaxed), "the shutdown timed out");
     let settled = settling.await.unwrap();
     assert!(matches!(settled, Err(SettleError::Stopped(_))), "{settled:?}");
+}
+
+#[tokio::test]
+async fn heartbeats_continue_while_a_shutdown_waits_for_a_call() {
+    let (world, journal) = (World::new(), Journal::new());
+    let (participant, peer) = start(&world.coordinator, journal.clone()).await;
+    let _stalled = journal.operating.lock().await;
+    let message = Peer::message(transaction(2), Some("x"));
+    tokio::select! {
+        voted = peer.prepare_message(&message) => panic!("{voted:?}"),
+        () = eventually("running", || participant.statistics().in_flight == 1) => {}
+    }
+    tokio::time::pause();
+    let stopping = participant.clone();
+    let shutdown = tokio::spawn(async move { stopping.shutdown().await });
+    // The drain times out, and so does the wait for the call afterwards.
+    let shutdown_timeout = options(&world.coordinator).shutdown_patience;
+    participant.drain().await;
+    let before = journal.heartbeats.load(Ordering::Relaxed);
+    shutdown.await.unwrap();
+    let sent = journal.heartbeats.load(Ordering::Relaxed) - before;
+    assert!(sent + 1 >= shutdown_timeout.as_secs(), "{sent} heartbeats");
 }
 
 /// Without heartbeats the other processes would consider this process dead, and end its transactions.

@@ -29,6 +29,10 @@ impl Incarnation {
     pub(crate) fn random() -> Self {
         Self(rand::random())
     }
+
+    pub(crate) fn parse(text: &str) -> Option<Self> {
+        u32::from_str_radix(text, 16).ok().map(Self)
+    }
 }
 
 impl fmt::Display for Incarnation {
@@ -92,8 +96,13 @@ impl Names {
     pub(crate) fn locks(&self) -> String {
         match self.shares_journal {
             false => format!("unanimo/{}/", self.shortened(NAME_BYTES - "unanimo//999".len())),
-            true => format!("{}{}/", self.processes(), self.incarnation),
+            true => self.locks_of(self.incarnation),
         }
+    }
+
+    /// Like [`locks`](Self::locks), for any process that shares the journal.
+    pub(crate) fn locks_of(&self, process: Incarnation) -> String {
+        format!("{}{process}/", self.processes())
     }
 
     /// Prefix of the names of liveness locks. The session id is appended to it.
@@ -127,8 +136,7 @@ impl Names {
             return None;
         }
         let (transaction, incarnation) = std::str::from_utf8(first).ok()?.split_once('/')?;
-        let incarnation = u32::from_str_radix(incarnation, 16).ok()?;
-        Some((transaction.parse().ok()?, Incarnation(incarnation)))
+        Some((transaction.parse().ok()?, Incarnation::parse(incarnation)?))
     }
 
     /// The participant's name with its database, in at most `max_bytes` bytes. Characters such as quotes are removed, because statements

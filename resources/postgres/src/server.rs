@@ -50,7 +50,7 @@ pub(crate) struct Server {
     pipelines: Pipelines,
     /// The connection for [`query`](Self::query).
     for_records: Pool<TokioPostgres>,
-    /// The connection for [`send_heartbeat`](Self::send_heartbeat).
+    /// The connection for [`send_heartbeat`](Self::send_heartbeat) and [`fence`](Self::fence).
     for_heartbeats: Pool<TokioPostgres>,
 }
 
@@ -59,6 +59,8 @@ pub(crate) const BATCH: usize = 10_000;
 
 pub(crate) const READ_ONLY: &str =
     "the server is a standby or a demoted primary, or default_transaction_read_only is on";
+
+const FROM_SESSIONS: &str = "from pg_stat_activity where datname = current_database()";
 
 /// The server's reply to a statement.
 type QueryResult = Result<Vec<SimpleQueryRow>, tokio_postgres::Error>;
@@ -186,20 +188,38 @@ impl Server {
     /// Kills the connections of this participant's earlier runs. Waits until the server has ended their sessions, because they may still
     /// execute a `PREPARE TRANSACTION`.
     pub(crate) async fn end_earlier_runs(&self) -> Result<(), ResourceError> {
-        let (all, own) = (
-            literal(&self.names.applications()),
-            literal(&self.names.application()),
-        );
-        self.end_connections(&format!(
-            "starts_with(application_name, {all}) and not starts_with(application_name, {own}){}",
-            match self.pool.is_pooled() {
-                false => String::new(),
-                // Behind a pooler, an idle session keeps the name of its last client, but may already serve another client. The length
-                // restricts the match to sessions with an open branch, because only their names include a session number.
-                true => format!(" and length(application_name) = {}", self.names.session(0).len()),
-            }
-        ))
+        let own = literal(&self.names.application());
+        let all = self.sessions_named(&self.names.applications());
+        self.end_connections(&format!("{all} and not starts_with(application_name, {own})"))
+            .await
+    }
+
+    /// Kills the sessions of another process, without waiting, and returns their number. Uses the connection for heartbeats, because the
+    /// others may be blocked by these sessions.
+    ///
+    /// Spares the commits that it sees waiting for a synchronous standby, because a kill would show them to readers before they are
+    /// replicated. Votes and acknowledgements do not rely on this: they wait for the standby themselves.
+    pub(crate) async fn fence(&self, process: &str) -> Result<usize, ResourceError> {
+        let all = self.sessions_named(&format!("{}{process}", self.names.applications()));
+        Self::terminate(
+            &self.for_heartbeats,
+            &format!("{all} and wait_event is distinct from 'SyncRep'"),
+        )
         .await
+    }
+
+    /// The condition for the sessions whose `application_name` has this prefix.
+    fn sessions_named(&self, prefix: &str) -> String {
+        let all = format!("starts_with(application_name, {})", literal(prefix));
+        match self.pool.is_pooled() {
+            false => all,
+            // Behind a pooler, an idle session keeps the name of its last client, but may already serve another client. The length
+            // restricts the match to sessions with an open branch, because only their names include a session number.
+            true => format!(
+                "{all} and length(application_name) = {}",
+                self.names.session(0).len()
+            ),
+        }
     }
 
     /// Kills the connection with this name, and waits until the server has ended its session.
@@ -208,26 +228,31 @@ impl Server {
             .await
     }
 
-    async fn end_connections(&self, which: &str) -> Result<(), ResourceError> {
-        let from = format!("from pg_stat_activity where datname = current_database() and {which}");
+    /// Signals the sessions that meet a condition, and returns their number.
+    async fn terminate(pool: &Pool<TokioPostgres>, which: &str) -> Result<usize, ResourceError> {
         // Resets the role, because the configured role is not allowed to terminate the login user's sessions.
-        let end = format!("begin; set local role none; select pg_terminate_backend(pid) {from}; commit");
-        match Self::execute_on(&self.pool, &end).await? {
-            Ok(ended) if ended.is_empty() => return Ok(()),
-            Ok(_) => {}
-            Err(error) if has_code(&error, &SqlState::INSUFFICIENT_PRIVILEGE) => {
-                return Err(unavailable(format!(
-                    "cannot end a session that this participant has left under another database user ({}). Grant pg_signal_backend \
-                     to the user in the connection string, or end the session with pg_terminate_backend",
-                    error_chain(&error)
-                )));
-            }
-            Err(error) => return Err(unavailable(error)),
+        let end = format!(
+            "begin; set local role none; select pg_terminate_backend(pid) {FROM_SESSIONS} and {which}; commit"
+        );
+        match Self::execute_on(pool, &end).await? {
+            Ok(ended) => Ok(ended.len()),
+            Err(error) if has_code(&error, &SqlState::INSUFFICIENT_PRIVILEGE) => Err(unavailable(format!(
+                "cannot end a session that this participant has left under another database user ({}). Grant pg_signal_backend \
+                 to the user in the connection string, or end the session with pg_terminate_backend",
+                error_chain(&error)
+            ))),
+            Err(error) => Err(unavailable(error)),
+        }
+    }
+
+    async fn end_connections(&self, which: &str) -> Result<(), ResourceError> {
+        if Self::terminate(&self.pool, which).await? == 0 {
+            return Ok(());
         }
         // A session that is committing ends only after the write to the disk. `pg_terminate_backend` could wait itself, but checks only
         // every 100 ms.
         let deadline = Instant::now() + TIMEOUT;
-        let left = format!("select pid {from}");
+        let left = format!("select pid {FROM_SESSIONS} and {which}");
         while !self.rows(&left).await?.is_empty() {
             if Instant::now() > deadline {
                 return Err(unavailable(

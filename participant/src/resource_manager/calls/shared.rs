@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use tokio::sync::Notify;
 use unanimo_core::participant::{Backoff, shared_commit_witness};
 use unanimo_core::table::Witness;
 use unanimo_core::{
@@ -18,13 +19,16 @@ use crate::peers::PeerAnswer;
 use crate::resource_error::OtherHolder;
 use crate::resource_manager::shared_calls::{LOCKED, SharedCalls};
 use crate::resource_manager::supervisor::truncated;
-use crate::shared_journal::{Lookup, Promise, SharedState};
+use crate::shared_journal::{HEARTBEAT_INTERVAL, Lookup, Promise, SharedState};
 
 /// Poll interval while another process works on a transaction.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Maximum backoff while polling the shared journal for a promise.
 pub(crate) const MAX_POLL_BACKOFF: Duration = Duration::from_millis(500);
+
+/// Interval of the lookups that detect the death of a holder while a message is forwarded to it.
+const HOLDER_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The state of a transaction in the shared journal.
 pub(crate) enum JournaledBranch {
@@ -112,9 +116,8 @@ impl ResourceCalls {
             operation: None,
             ..request.clone()
         });
-        // TCP keep-alive does not detect a frozen holder, because its kernel answers the probes.
         let within = request.deadline.since(shared.clock.now()).max(POLL_INTERVAL);
-        let asking = shared.peers.forward(&address, transaction, &asked);
+        let asking = Box::pin(self.forward_to_holder(shared, &address, transaction, &asked));
         let answer = tokio::time::timeout(within, asking).await.ok().flatten();
         Some(match answer {
             Some(PeerAnswer::Voted(PrepareVote {
@@ -128,6 +131,34 @@ impl ResourceCalls {
             Some(PeerAnswer::Voted(PrepareVote { vote: Vote::Yes, .. }) | PeerAnswer::Acknowledged)
             | None => None,
         })
+    }
+
+    /// Forwards a message to the process that holds the branch. None if the call fails, if that process loses the branch without
+    /// answering, or if the participant stops.
+    pub(crate) async fn forward_to_holder(
+        &self,
+        shared: &SharedCalls,
+        address: &str,
+        transaction: TransactionId,
+        input: &BranchInput,
+    ) -> Option<PeerAnswer> {
+        // TCP keep-alive does not detect a paused holder, because its kernel answers the probes.
+        let released = async {
+            loop {
+                self.supervisor.wait(HOLDER_CHECK_INTERVAL).await?;
+                match self.try_find(shared, transaction).await? {
+                    Some(JournaledBranch::Held { by: Some(holder) }) if holder == address => {}
+                    None => {}
+                    // Grace period: a live holder releases the branch just before it answers.
+                    Some(_) => return self.supervisor.wait(HOLDER_CHECK_INTERVAL).await,
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            answer = shared.peers.forward(address, transaction, input) => answer,
+            _ = released => None,
+        }
     }
 
     /// Passes the first operation of an interactive transaction to the resource manager. None if the participant stops.
@@ -316,12 +347,30 @@ impl ResourceCalls {
         }
     }
 
-    /// Removes this process from those that share the journal. If that fails, the others remove it later.
-    pub(crate) async fn leave(&self) {
-        if let Some(shared) = &self.shared {
-            let call = async { shared.journal.leave().await };
-            let _ = self.supervisor.attempt("all", "leave", call).await;
-        }
+    /// Awaits the last calls of a shutdown, and sends heartbeats meanwhile, so that no other process fences these calls. Then removes this
+    /// process from those that share the journal. If that fails, the others remove it later.
+    pub(crate) async fn leave_after(&self, address: &str, last_calls: impl Future<Output = ()>) {
+        let Some(shared) = &self.shared else {
+            return last_calls.await;
+        };
+        let ended = Notify::new();
+        let ending = async {
+            last_calls.await;
+            ended.notify_one();
+        };
+        // A running heartbeat is not cancelled, because it could reach the database after the removal.
+        let heartbeats = async {
+            while tokio::time::timeout(HEARTBEAT_INTERVAL, ended.notified())
+                .await
+                .is_err()
+            {
+                let call = async { shared.journal.heartbeat(address).await };
+                let _ = self.supervisor.attempt("all", "heartbeat", call).await;
+            }
+        };
+        tokio::join!(ending, heartbeats);
+        let call = async { shared.journal.leave().await };
+        let _ = self.supervisor.attempt("all", "leave", call).await;
     }
 
     /// Makes earlier commits durable, provided that they began in the returned generation: see [`shared_commit_witness`]. None if the

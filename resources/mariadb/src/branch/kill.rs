@@ -10,11 +10,8 @@ use unanimo_participant::ResourceError;
 use super::closing::{CLOSE_TIMEOUT, DETACH_DELAY, list_open};
 use crate::connections::connection::Target;
 use crate::connections::deadline::{TIMEOUT, unavailable, with_timeout};
-use crate::connections::failure::code;
-use crate::names::{Names, lock_numbers};
-
-/// The server's error code for a `KILL` of an unknown connection id.
-const NO_CONNECTION: u16 = 1094;
+use crate::connections::kill::{kill_connection, list_connections};
+use crate::names::Names;
 
 /// Kills one connection, or all of the participant's connections, and waits until the server has rolled back their transactions.
 pub(super) async fn end_connections(
@@ -23,24 +20,12 @@ pub(super) async fn end_connections(
     only: Option<u32>,
 ) -> Result<(), ResourceError> {
     let mut connection = target.connect().await.map_err(unavailable)?;
-    // Finds the connections by their locks, because the server releases a lock only after the rollback.
-    let names = format!("concat('{}', number - 1)", names.locks());
-    let list = format!(
-        "select distinct is_used_lock({names}) from {} where is_used_lock({names}) is not null",
-        lock_numbers()
-    );
     // The timeout allows for a slow disk, because a connection that is committing ends only after its fsync.
     let deadline = Instant::now() + TIMEOUT;
     let mut killed = Vec::new();
     loop {
-        let found: Vec<Option<u32>> = with_timeout(connection.query(list.as_str()))
-            .await?
-            .map_err(unavailable)?;
-        let left = found
-            .into_iter()
-            .flatten()
-            .filter(|id| only.is_none_or(|only| only == *id));
-        let left: Vec<u32> = left.collect();
+        let mut left = list_connections(&mut connection, &names.locks()).await?;
+        left.retain(|id| only.is_none_or(|only| only == *id));
         if left.is_empty() {
             let ended = only.map_or(killed, |only| vec![only]);
             wait_until_closed(&mut connection, &ended).await?;
@@ -52,18 +37,9 @@ pub(super) async fn end_connections(
             return Ok(());
         }
         for id in left {
-            if killed.contains(&id) {
-                continue;
-            }
-            match with_timeout(connection.query_drop(format!("kill {id}"))).await? {
-                Err(error) if code(&error) != Some(NO_CONNECTION) => {
-                    let error = unanimo_core::error_chain(&error);
-                    return Err(unavailable(format!(
-                        "cannot kill connection {id} of this participant: {error}. If the database user has changed, it needs the \
-                             privilege CONNECTION ADMIN"
-                    )));
-                }
-                _ => killed.push(id),
+            if !killed.contains(&id) {
+                kill_connection(&mut connection, id).await?;
+                killed.push(id);
             }
         }
         if Instant::now() > deadline {

@@ -4,6 +4,7 @@ pub(crate) mod checked;
 pub(crate) mod connection;
 pub(crate) mod deadline;
 pub(crate) mod failure;
+pub(crate) mod kill;
 pub(crate) mod pool;
 pub(crate) mod session;
 pub(crate) mod sql;

@@ -6,8 +6,10 @@ use mysql_async::Conn;
 use mysql_async::prelude::Queryable as _;
 use unanimo_core::table::Witness;
 use unanimo_core::{Generation, Position};
+use unanimo_participant::database::LocalHealth;
 use unanimo_participant::shared_journal::SharedState;
 
+use super::processes::{self, ProcessState};
 use super::{Journal, tables};
 use crate::connections::connection::Target;
 use crate::connections::failure::BoxError;
@@ -22,13 +24,12 @@ pub(super) struct HeartbeatConnection {
     connection: Conn,
     /// The session id: the incarnation of this process, and a random number for this connection.
     session: String,
+    health: LocalHealth,
 }
 
-/// The row of a process: session, address, generation, whether it holds its lock, and whether it has sent a recent heartbeat.
-type Process = (String, String, u64, bool, bool);
-
 impl Journal {
-    /// Sends a heartbeat, and reads the state that all processes share. Begins a generation if the latest one has no live process.
+    /// Sends a heartbeat, fences silent processes, and reads the state that all processes share. Begins a generation if the latest one has
+    /// no live process.
     pub(crate) async fn read_shared_state(
         &self,
         target: &Target,
@@ -71,7 +72,11 @@ async fn send_heartbeat(
     let session = format!("{}/{:08x}", names.incarnation, rand::random::<u32>());
     let lock = format!("{SETTINGS}; do get_lock('{}{session}', 0)", names.processes());
     connection.query_drop(lock).await?;
-    let mut heartbeat = HeartbeatConnection { connection, session };
+    let mut heartbeat = HeartbeatConnection {
+        connection,
+        session,
+        health: LocalHealth::default(),
+    };
     let shared_state = heartbeat.read_shared_state(names, address).await?;
     Ok((heartbeat, shared_state))
 }
@@ -89,12 +94,16 @@ impl HeartbeatConnection {
                 self.connection.query_drop(tables::create_journal(names)).await?;
                 continue;
             };
-            let processes: Vec<Process> = self.connection.query(tables::processes(names)).await?;
-            let (alive, dead): (Vec<_>, Vec<_>) =
-                processes.into_iter().partition(|(.., holds_lock, _)| *holds_lock);
+            let all = processes::list(&mut self.connection, names).await?;
+            let may_fence = self.health.note_heartbeat();
+            let (dead, alive): (Vec<_>, Vec<_>) = all
+                .into_iter()
+                .partition(|process| process.state == ProcessState::Disconnected);
             let generation = Generation(known);
-            let have_joined = alive.iter().filter(|(.., of, _, _)| *of == known && known > 0);
-            let joined: Vec<&str> = have_joined.map(|(session, ..)| session.as_str()).collect();
+            let have_joined = alive
+                .iter()
+                .filter(|process| process.generation == generation && known > 0);
+            let joined: Vec<&str> = have_joined.map(|process| process.session.as_str()).collect();
             if joined.is_empty() {
                 let next = generation.next(rand::random());
                 let join = tables::join(names, &self.session, address, next);
@@ -107,14 +116,17 @@ impl HeartbeatConnection {
                 self.connection.query_drop(join).await?;
                 continue;
             }
-            for (session, ..) in dead {
-                let leave = tables::leave(names, &session);
+            if may_fence {
+                processes::fence_silent(&mut self.connection, names, &alive).await?;
+            }
+            for process in dead {
+                let leave = tables::leave(names, &process.session);
                 self.connection.query_drop(leave).await?;
             }
-            let responding = alive
-                .into_iter()
-                .filter(|(session, .., was_seen)| *was_seen || *session == self.session);
-            let addresses: BTreeSet<String> = responding.map(|(_, address, ..)| address).collect();
+            let responding = alive.into_iter().filter(|process| {
+                process.state == ProcessState::Responding || process.session == self.session
+            });
+            let addresses: BTreeSet<String> = responding.map(|process| process.address).collect();
             return Ok(SharedState {
                 witness: Witness {
                     generation,

@@ -22,9 +22,11 @@
 //!   earlier promise whose commit was in progress. The Commit of that promise finds no reservation, which raises an alarm. Once the
 //!   transaction is closed, a process that did not make the promise acknowledges the Commit without an effect.
 //! - **A dump that is loaded into the running server** makes positions repeat. The processes detect this and exit.
-//! - **A suspended process** finds, when it resumes, that its generation has ended, or that the transaction has a row or is closed.
+//! - **A suspended process** finds, when it resumes, that its connections were killed, that its generation has ended, or that the
+//!   transaction has a row or is closed.
 
 mod heartbeat;
+mod processes;
 pub(crate) mod tables;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};

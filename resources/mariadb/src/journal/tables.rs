@@ -81,13 +81,13 @@ pub(super) fn create_journal(names: &Names) -> String {
     )
 }
 
-/// Reads the processes, whether each holds its lock, and whether it was active recently. The lock alone is not enough: after a power
-/// failure of the process's machine, the server may keep the connection open for hours.
+/// Reads the processes, each with the connection that holds its lock, whether that was active recently, and whether it is idle. The lock
+/// alone is not enough: after a power failure of the process's machine, the server may keep the connection open for hours.
 pub(super) fn processes(names: &Names) -> String {
     let holder = holder(names, "session");
     format!(
-        "select session, address, generation, {holder} is not null, coalesce(time_ms < {LIVENESS_TIMEOUT_MS}, true) from unanimo_processes \
-         left join information_schema.processlist on id = {holder} where {}",
+        "select session, address, generation, {holder}, coalesce(time_ms < {LIVENESS_TIMEOUT_MS}, true), command <=> 'Sleep' \
+         from unanimo_processes left join information_schema.processlist on id = {holder} where {}",
         of_participant(names)
     )
 }

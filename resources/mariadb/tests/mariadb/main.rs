@@ -6,6 +6,7 @@
 mod all_rules;
 mod cluster;
 mod crashes;
+mod fencing;
 mod group_commit;
 mod hold_processes;
 mod holds;

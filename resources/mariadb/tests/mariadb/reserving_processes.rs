@@ -2,13 +2,12 @@
 
 use std::cell::Cell;
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::join_all;
 use local_processes::MariaDbServer;
 use mysql_async::prelude::Queryable as _;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 use unanimo_core::{Generation, RequestHash};
 use unanimo_mariadb::{ConnectError, MariaDb, MariaDbOptions, Reservations};
 use unanimo_participant::shared_journal::{Lookup, Promise, SharedJournal};
@@ -20,13 +19,13 @@ use crate::support::{
     start_server, take_lamp, transaction,
 };
 
-const REQUEST: RequestHash = RequestHash::from_bytes([7; 32]);
-const RECORD: &[u8] = b"record";
+pub(crate) const REQUEST: RequestHash = RequestHash::from_bytes([7; 32]);
+pub(crate) const RECORD: &[u8] = b"record";
 
 /// A process that the cluster has confirmed.
 pub(crate) struct ReservingProcess {
     pub(crate) manager: Reservations<Scripts>,
-    journal: Arc<dyn SharedJournal>,
+    pub(crate) journal: Arc<dyn SharedJournal>,
 }
 
 impl ReservingProcess {
@@ -34,7 +33,7 @@ impl ReservingProcess {
         Self::start_with(world.options(), address).await
     }
 
-    async fn start_with(mut options: MariaDbOptions, address: &str) -> Self {
+    pub(crate) async fn start_with(mut options: MariaDbOptions, address: &str) -> Self {
         options.shares_journal = true;
         let server = connect_with_retry(|| MariaDb::connect_with(options.clone())).await;
         let manager = server.reservation(Scripts);
@@ -53,7 +52,7 @@ impl ReservingProcess {
     }
 
     /// Without a heartbeat for five seconds a process counts as dead.
-    async fn send_heartbeat(&self, address: &str) {
+    pub(crate) async fn send_heartbeat(&self, address: &str) {
         self.journal.heartbeat(address).await.unwrap();
     }
 
@@ -69,7 +68,7 @@ impl ReservingProcess {
     }
 
     /// Reserves a lamp in this process without promising it, and returns the redo.
-    async fn hold(&self, number: u64) -> Bytes {
+    pub(crate) async fn hold(&self, number: u64) -> Bytes {
         self.reserve(number, take_lamp()).await
     }
 
@@ -91,7 +90,7 @@ impl ReservingProcess {
         assert!(error.contains("another process"), "{error}");
     }
 
-    async fn find(&self, number: u64) -> Lookup {
+    pub(crate) async fn find(&self, number: u64) -> Lookup {
         self.journal.find(transaction(number)).await.unwrap()
     }
 }
@@ -272,34 +271,6 @@ async fn a_lookup_fails_while_the_server_is_read_only() {
     assert!(error.to_string().contains("read-only"), "{error}");
     world.run("set global read_only = 0").await;
     assert_eq!(process.find(1).await, Lookup::Nothing);
-}
-
-/// A suspended process keeps its server connections while another process ends its transactions.
-#[tokio::test]
-async fn a_suspended_process_is_fenced_off() {
-    let world = World::new("suspended").await;
-    let suspended = ReservingProcess::start(&world, "127.0.0.1:1").await;
-    let other = ReservingProcess::start(&world, "127.0.0.1:2").await;
-    suspended.hold(1).await;
-    // Live processes send a heartbeat every second.
-    let deadline = Instant::now() + TIMEOUT;
-    while other.journal.heartbeat("127.0.0.1:2").await.unwrap().addresses != ["127.0.0.1:2"] {
-        assert!(Instant::now() < deadline, "the suspended process is still listed");
-        sleep(Duration::from_millis(50)).await;
-    }
-    assert_eq!(other.find(1).await, Lookup::Held { by: None });
-    while other.find(1).await != Lookup::Nothing {
-        assert!(
-            Instant::now() < deadline,
-            "the suspended process is still connected"
-        );
-    }
-    assert!(matches!(other.promise(1).await, Promise::Yes(_)));
-    other.manager.commit(transaction(1), Bytes::new()).await.unwrap();
-    let late = suspended.journal.promise(transaction(1), REQUEST, RECORD.into());
-    assert!(matches!(late.await, Err(ResourceError::Unavailable { .. })));
-    assert_eq!(suspended.find(1).await, Lookup::Committed { request: REQUEST });
-    assert_eq!(world.lamps().await, (19, 1));
 }
 
 #[tokio::test]

@@ -65,6 +65,8 @@ fn classify(code: &str) -> ErrorClass {
         "55P03" | "40P01" | "40001" | "57014" | "55006" => ErrorClass::Busy,
         // A resource is exhausted: connections, slots for prepared transactions, memory or disk space.
         code if code.starts_with("53") => ErrorClass::Busy,
+        // The server has ended the session, because its transaction was idle or open for too long.
+        "25P03" | "25P04" => ErrorClass::Unavailable,
         // The server is starting or shutting down, the connection is lost, or the server has become a standby.
         "25006" => ErrorClass::Unavailable,
         code if code.starts_with("57P") || code.starts_with("08") => ErrorClass::Unavailable,

@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_postgres::SimpleQueryRow;
 use unanimo_core::table::{ClusterIdentity, Witness};
 use unanimo_core::{Generation, Position, RequestHash};
-use unanimo_participant::database::CallBatcher;
+use unanimo_participant::database::{CallBatcher, LocalHealth, log_fencing};
 use unanimo_participant::shared_journal::{Lookup, SharedState, UNREGISTERED};
 use unanimo_participant::{Bytes, ResourceError, TransactionId};
 
@@ -45,6 +45,7 @@ pub(crate) struct JournalClient<D: Driver> {
     /// Bulkhead: lookups get half of the connections, so that commits and aborts, which release locks, do not queue behind them.
     lookups: Semaphore,
     syncs: CallBatcher<Witness>,
+    health: LocalHealth,
 }
 
 impl<D: Driver> JournalClient<D> {
@@ -65,6 +66,7 @@ impl<D: Driver> JournalClient<D> {
             confirmation_timeout,
             lookups: Semaphore::new(server.connections().div_ceil(2)),
             syncs: CallBatcher::default(),
+            health: LocalHealth::default(),
         }
     }
 
@@ -178,7 +180,7 @@ impl<D: Driver> JournalClient<D> {
         Ok(())
     }
 
-    /// Stores a heartbeat, and begins a new generation if the server has restarted or the tables are a copy.
+    /// Stores a heartbeat, fences silent processes, and begins a new generation if the server has restarted or the tables are a copy.
     pub(crate) async fn read_shared_state(
         &self,
         address: &str,
@@ -194,6 +196,13 @@ impl<D: Driver> JournalClient<D> {
                 .server
                 .send_heartbeat(&tables::heartbeat(names, address))
                 .await?;
+            if self.health.note_heartbeat() {
+                for row in &rows {
+                    if let ["silent", process, address] = [0, 1, 2].map(|index| column(Some(row), index)) {
+                        self.fence(process, address).await?;
+                    }
+                }
+            }
             let journal = rows.iter().find(|row| column(Some(row), 0) == "journal");
             let value = |index| column(journal, index);
             let known: Option<u64> = value(1).parse().ok();
@@ -222,6 +231,17 @@ impl<D: Driver> JournalClient<D> {
                 addresses,
             });
         }
+    }
+
+    /// Kills the sessions of a silent process. Deletes its row last, so that another process can repeat an interrupted call, and also after
+    /// a refused kill, which every heartbeat would repeat.
+    async fn fence(&self, process: &str, address: &str) -> Result<(), ResourceError> {
+        let names = &self.server.names;
+        log_fencing(&names.participant, address, self.server.fence(process).await);
+        self.server
+            .send_heartbeat(&tables::evict(names, process))
+            .await
+            .map(drop)
     }
 
     /// Returns the promises that have a record.

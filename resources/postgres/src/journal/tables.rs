@@ -106,19 +106,37 @@ pub(crate) fn claim_kind(names: &Names, kind: &str) -> String {
     )
 }
 
-/// Writes a heartbeat, with an asynchronous commit, and reads the state that all processes share.
+/// Writes a heartbeat, with an asynchronous commit, and reads the state that all processes share, and the silent processes.
 pub(crate) fn heartbeat(names: &Names, address: &str) -> String {
     let (participant, process) = (literal(&names.owner()), names.incarnation);
     let (address, began_here, own_row) = (literal(address), began_here(), own_row(names));
+    let silent = from_silent(names);
     format!(
         "begin; set local synchronous_commit = off; \
          insert into unanimo_processes values ({participant}, '{process}', {address}, now()) \
          on conflict (participant, process) do update set address = excluded.address, seen = excluded.seen; \
-         delete from unanimo_processes where participant = {participant} and seen < now() - interval '1 minute'; commit; \
+         select 'silent', process, address {silent}; commit; \
          select 'journal', generation, position, {began_here}, is_confirmed, cluster_identity, closed_below \
          from unanimo_participants where {own_row}; \
          select distinct 'process', address from unanimo_processes \
          where participant = {participant} and seen > now() - {LIVENESS_TIMEOUT} order by address"
+    )
+}
+
+/// Deletes the row of a process that is still silent. If the process resumes, it inserts the row again.
+pub(crate) fn evict(names: &Names, process: &str) -> String {
+    format!(
+        "set local synchronous_commit = off; delete from unanimo_processes where process = {} and ctid = any(array(select ctid {}))",
+        literal(process),
+        from_silent(names)
+    )
+}
+
+/// The end of a query for the processes whose heartbeat is overdue. Skips those whose heartbeat the server is still writing.
+fn from_silent(names: &Names) -> String {
+    let participant = literal(&names.owner());
+    format!(
+        "from unanimo_processes where participant = {participant} and seen <= now() - {LIVENESS_TIMEOUT} for update skip locked"
     )
 }
 

@@ -28,6 +28,7 @@ mod crashes;
 mod documented;
 mod expired_holds;
 mod failover;
+mod fencing;
 mod hold_processes;
 mod hot_rows;
 mod interactive_processes;

@@ -1,6 +1,6 @@
 //! Rate-limits the warnings about failed calls: while a database is down, each open branch fails several times a second.
 //!
-//! Failures that are not logged still count in the error metric, and stuck branches are still listed with their last errors.
+//! A resource manager's omitted failures still count in the error metric, and stuck branches are still listed with their last errors.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
@@ -24,7 +24,7 @@ struct WarningWindow {
 
 impl FailureLog {
     /// Counts a failure. If it is to be logged, returns how many were omitted since the last warning.
-    pub(super) fn admit(&self) -> Option<u64> {
+    pub(crate) fn admit(&self) -> Option<u64> {
         let now = Instant::now();
         let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if state.window_start.is_none_or(|start| now - start >= WINDOW) {

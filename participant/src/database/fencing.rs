@@ -1,0 +1,74 @@
+//! Fencing of silent processes. The database server keeps the sessions and locks of a process that is paused, or whose machine or network
+//! has failed, so the other processes kill these sessions.
+//!
+//! Safety does not depend on the failure detector: to a process that is still alive, fencing is a reset of its connections.
+
+use std::error::Error;
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use tokio::time::Instant;
+use unanimo_core::error_chain;
+
+use crate::ParticipantId;
+
+/// Maximum interval between two timely heartbeats. The regular interval is one second.
+const MAX_INTERVAL: Duration = Duration::from_secs(2);
+
+/// How long the heartbeats of a process must have been timely before it fences another.
+const MIN_STREAK: Duration = Duration::from_secs(3);
+
+/// Tracks whether this process's own heartbeats are timely. After a stall of the server all processes look silent, and the first to send a
+/// heartbeat must not fence the others.
+#[derive(Debug, Default)]
+pub struct LocalHealth(Mutex<Option<HeartbeatStreak>>);
+
+#[derive(Clone, Copy, Debug)]
+struct HeartbeatStreak {
+    first: Instant,
+    last: Instant,
+}
+
+impl LocalHealth {
+    /// Records the reply to a heartbeat. Returns whether this process may fence those that the reply shows as silent.
+    pub fn note_heartbeat(&self) -> bool {
+        let mut streak = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let now = Instant::now();
+        let unbroken = streak.filter(|streak| now - streak.last <= MAX_INTERVAL);
+        let first = unbroken.map_or(now, |streak| streak.first);
+        *streak = Some(HeartbeatStreak { first, last: now });
+        now - first >= MIN_STREAK
+    }
+}
+
+/// Logs the fencing of the process at `address`. `killed` is the number of killed sessions; a process that has exited has none.
+pub fn log_fencing(participant: &ParticipantId, address: &str, killed: Result<usize, impl Error>) {
+    match killed {
+        Ok(0) => {}
+        Ok(sessions) => {
+            tracing::warn!(%participant, address, sessions, "fenced a process without heartbeats: killed its database sessions");
+        }
+        Err(error) => tracing::warn!(
+            %participant, address, error = error_chain(&error),
+            "cannot fence a process without heartbeats; its locks remain until the server's idle timeouts"
+        ),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::advance;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_process_fences_only_after_three_seconds_of_timely_heartbeats() {
+        let (health, start) = (LocalHealth::default(), Instant::now());
+        let mut fences_at = Vec::new();
+        for second in [0, 1, 2, 3, 5, 8, 8, 8, 9, 10, 11] {
+            advance(Duration::from_secs(second) - start.elapsed()).await;
+            fences_at.extend(health.note_heartbeat().then_some(second));
+        }
+        assert_eq!(fences_at, [3, 5, 11]);
+    }
+}

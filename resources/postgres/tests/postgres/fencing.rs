@@ -1,0 +1,165 @@
+//! Processes that fall silent, and keep their connections. A process is paused while a test neither polls its calls nor sends its
+//! heartbeats.
+
+use std::pin::pin;
+use std::time::Duration;
+
+use local_processes::PostgresServer;
+use tokio::time::{interval, timeout};
+use unanimo_core::RequestHash;
+use unanimo_participant::shared_journal::{Promise, SharedJournal};
+use unanimo_participant::{Bytes, ResourceError, ResourceManager as _};
+
+use crate::absent_standby::AbsentStandby;
+use crate::pooler::Pooler;
+use crate::reservations::take_lamp;
+use crate::reserving_processes::{reserve, start_process};
+use crate::support::{Plan, Script, TIMEOUT, World, commit, fresh_folder, transaction};
+
+const PAUSED: &str = "127.0.0.1:1";
+const LIVE: &str = "127.0.0.1:2";
+
+/// Saves the five seconds until the paused process counts as dead.
+const AGE_HEARTBEAT: &str =
+    "update unanimo_processes set seen = seen - interval '1 hour' where address = '127.0.0.1:1'";
+
+async fn promise(journal: &dyn SharedJournal, number: u64) {
+    let promised = journal.promise(
+        transaction(number),
+        RequestHash::NONE,
+        Bytes::from_static(b"record"),
+    );
+    assert!(matches!(promised.await.unwrap(), Promise::Yes(_)));
+}
+
+/// Sends the heartbeats of these processes until `work` ends.
+async fn with_heartbeats(journals: &[&dyn SharedJournal], work: impl Future<Output = ()>) {
+    let heartbeats = async {
+        let mut ticks = interval(Duration::from_millis(100));
+        loop {
+            ticks.tick().await;
+            for journal in journals {
+                journal.heartbeat(LIVE).await.unwrap();
+            }
+        }
+    };
+    tokio::select! {
+        done = timeout(TIMEOUT, work) => done.expect("the paused process still has its locks"),
+        () = heartbeats => {}
+    }
+}
+
+async fn fence_during_confirm(world: &World) {
+    world.add_stock().await;
+    let (paused, journal) = start_process(world.options(), PAUSED).await;
+    let (live, live_journal) = start_process(world.options(), LIVE).await;
+    let (_bystander, bystander_journal) = start_process(world.options(), LIVE).await;
+    // Without the idle timeout only fencing can release the locks.
+    let confirm = [
+        "set local idle_in_transaction_session_timeout = 0",
+        "insert into sold values ('lamp')",
+    ];
+    reserve(&paused, 1, Plan::new([&[], &confirm, &[]]).bytes()).await;
+    promise(&*journal, 1).await;
+    reserve(&live, 2, take_lamp()).await;
+
+    world
+        .client
+        .batch_execute("begin; lock table sold")
+        .await
+        .unwrap();
+    let mut confirming = pin!(paused.commit(transaction(1), Bytes::new()));
+    tokio::select! {
+        confirmed = &mut confirming => panic!("{confirmed:?}"),
+        () = world.wait_until("select exists (select from pg_locks where relation = 'sold'::regclass and not granted)") => {}
+    }
+    world.client.batch_execute("commit").await.unwrap();
+    with_heartbeats(
+        &[&*live_journal, &*bystander_journal],
+        commit(&live, 1, Bytes::new()),
+    )
+    .await;
+    // The live process has kept its open SQL transaction.
+    promise(&*live_journal, 2).await;
+
+    let resumed = confirming.await;
+    assert!(
+        matches!(resumed, Err(ResourceError::Unavailable { .. })),
+        "{resumed:?}"
+    );
+    let is_listed = "select exists (select from unanimo_processes where address = '127.0.0.1:1')";
+    journal.heartbeat(PAUSED).await.unwrap();
+    world.wait_until(is_listed).await;
+    commit(&paused, 1, Bytes::new()).await;
+    assert_eq!(world.lamps().await, (19, 1));
+}
+
+#[tokio::test]
+async fn a_process_that_pauses_during_a_confirm_is_fenced() {
+    let direct = World::new("fenced").await;
+    let (_pooler, pooled) = Pooler::start("fenced_pooled", "transaction").await;
+    tokio::join!(fence_during_confirm(&direct), fence_during_confirm(&pooled));
+}
+
+#[tokio::test]
+async fn a_process_without_timely_heartbeats_fences_no_other() {
+    let world = World::with_stock("not_fenced").await;
+    let (late, journal) = start_process(world.options(), PAUSED).await;
+    reserve(&late, 1, take_lamp()).await;
+    world.client.batch_execute(AGE_HEARTBEAT).await.unwrap();
+    start_process(world.options(), LIVE).await;
+    promise(&*journal, 1).await;
+}
+
+#[tokio::test]
+async fn fencing_spares_a_commit_that_waits_for_a_standby() {
+    let server = PostgresServer::start(&fresh_folder(), &[]).unwrap();
+    let world = World::at(&server.url("postgres"), "fenced_standby").await;
+    world.add_stock().await;
+    let (paused, journal) = start_process(world.options(), PAUSED).await;
+    let (_live, live_journal) = start_process(world.options(), LIVE).await;
+    reserve(&paused, 1, take_lamp()).await;
+    reserve(&paused, 2, Plan::new([&["lock table seats"], &[], &[]]).bytes()).await;
+    world.client.batch_execute(AGE_HEARTBEAT).await.unwrap();
+    let standby = AbsentStandby::require(&world.url).await;
+    let fencing = async {
+        world
+            .wait_until("select exists (select from pg_stat_activity where wait_event = 'SyncRep')")
+            .await;
+        let unlocked =
+            world.wait_until("select not exists (select from pg_locks where relation = 'seats'::regclass)");
+        with_heartbeats(&[&*live_journal], unlocked).await;
+        assert_eq!(world.lamps().await, (20, 0));
+        standby.remove().await;
+    };
+    tokio::join!(promise(&*journal, 1), fencing);
+}
+
+#[tokio::test]
+async fn a_process_whose_heartbeat_is_being_written_is_not_fenced() {
+    let world = World::with_stock("blocked_heartbeat").await;
+    let (blocked, journal) = start_process(world.options(), PAUSED).await;
+    let (_live, live_journal) = start_process(world.options(), LIVE).await;
+    reserve(&blocked, 1, take_lamp()).await;
+    let add_dead =
+        "insert into unanimo_processes values ('test/blocked_heartbeat', '00000001', 'dead:1', 'epoch')";
+    for statements in [add_dead, AGE_HEARTBEAT, "begin", AGE_HEARTBEAT] {
+        world.client.batch_execute(statements).await.unwrap();
+    }
+    let evicted =
+        world.wait_until("select not exists (select from unanimo_processes where address = 'dead:1')");
+    with_heartbeats(&[&*live_journal], evicted).await;
+    promise(&*journal, 1).await;
+}
+
+/// A process that resumes may read the server's last error as the reply to its next statement.
+#[tokio::test]
+async fn an_idle_timeout_is_no_final_refusal() {
+    let world = World::new("idle_error").await;
+    let script = Script::new(&["do $$ begin raise idle_in_transaction_session_timeout; end $$"]);
+    let prepared = world.start().await.prepare(transaction(1), script.bytes()).await;
+    assert!(
+        matches!(prepared, Err(ResourceError::Unavailable { .. })),
+        "{prepared:?}"
+    );
+}
