@@ -106,6 +106,16 @@ pub(crate) struct RunArguments {
     /// Kill the database servers in turn at this interval, whenever both banks are up.
     #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = duration(KILL_INTERVAL_RANGE))]
     pub(crate) kill_database_every: Option<Duration>,
+    /// Pause the processes of banks for this long, such as 20s, instead of killing them. Their connections stay open. The
+    /// report counts each pause as a kill.
+    #[arg(
+        long,
+        value_name = "TIME",
+        allow_hyphen_values = true,
+        value_parser = duration(KILL_INTERVAL_RANGE),
+        requires_all = ["bank_processes", "kill_bank_every"]
+    )]
+    pub(crate) pause_banks_for: Option<Duration>,
     /// Audit the sum of all accounts at this interval, such as 200ms, each time in a transaction.
     #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = duration(AUDIT_INTERVAL_RANGE))]
     pub(crate) audit_every: Option<Duration>,

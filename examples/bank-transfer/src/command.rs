@@ -185,7 +185,9 @@ fn schedule(arguments: &RunArguments) -> Schedule {
     match (kill_leader_every, kill_bank_every, kill_database_every) {
         _ if arguments.no_faults => Schedule::none(),
         (None, None, None) => Schedule::usual(&on_database),
-        (leader, bank, database) => Schedule::repeated(leader, bank, database, &on_database),
+        (leader, bank, database) => {
+            Schedule::repeated(leader, bank, database, &on_database).pausing_banks(arguments.pause_banks_for)
+        }
     }
 }
 

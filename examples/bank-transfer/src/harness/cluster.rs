@@ -288,6 +288,16 @@ impl Cluster {
         self.processes.kill(role)
     }
 
+    /// Sends SIGSTOP.
+    pub fn pause(&mut self, role: Role) -> Result<(), ProcessError> {
+        self.processes.pause(role)
+    }
+
+    /// Sends SIGCONT.
+    pub fn resume(&mut self, role: Role) -> Result<(), ProcessError> {
+        self.processes.resume(role)
+    }
+
     /// Restarts a process gracefully, with this TLS setting.
     pub async fn restart(&mut self, role: Role, tls: Tls) -> Result<(), ProcessError> {
         self.processes.stop(role, STOP_TIMEOUT).await?;

@@ -1,4 +1,4 @@
-//! Kills and restarts processes under load.
+//! Kills, pauses and restarts processes under load.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -31,7 +31,7 @@ const KILL_RETRY_DELAY: Duration = Duration::from_millis(50);
 pub struct InjectedFaults {
     /// Leaders killed.
     pub leader_kills: u64,
-    /// Banks killed.
+    /// Processes of banks killed or paused.
     pub participant_kills: u64,
     /// Database servers killed.
     pub database_kills: u64,
@@ -70,26 +70,29 @@ pub enum FaultError {
     NoLeader,
 }
 
-/// A killed process or database server that has not been restarted.
-enum KilledProcess {
+/// A process or database server that is down.
+enum Outage {
     Process(Role),
+    PausedBank(Role),
     Database(Database),
 }
 
-impl KilledProcess {
+impl Outage {
     /// Whether the victim belongs to a bank: one of its processes, or its database server.
     fn is_of_bank(&self) -> bool {
         matches!(
             self,
-            Self::Process(Role::Bank(_) | Role::AdditionalBankProcess(..)) | Self::Database(_)
+            Self::Process(Role::Bank(_) | Role::AdditionalBankProcess(..))
+                | Self::PausedBank(_)
+                | Self::Database(_)
         )
     }
 }
 
-impl fmt::Display for KilledProcess {
+impl fmt::Display for Outage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Process(role) => write!(f, "{role}"),
+            Self::Process(role) | Self::PausedBank(role) => write!(f, "{role}"),
             Self::Database(database) => write!(f, "the database of {}", database.bank()),
         }
     }
@@ -103,7 +106,7 @@ pub struct Faults<'a> {
     progress: Progress,
     extent: Extent,
     started: Instant,
-    down: Vec<(Instant, KilledProcess)>,
+    down: Vec<(Instant, Outage)>,
     /// Tasks that restart database servers. Each task ends when its server accepts connections.
     database_restarts: JoinSet<Result<(), DatabaseError>>,
     elections: JoinSet<Option<Duration>>,
@@ -180,7 +183,7 @@ impl<'a> Faults<'a> {
                 Victim::Leader => self.observer.all_coordinators_caught_up().await,
                 Victim::Bank(_) | Victim::Database(_) => {
                     self.database_restarts.is_empty()
-                        && !self.down.iter().any(|(_, killed)| killed.is_of_bank())
+                        && !self.down.iter().any(|(_, outage)| outage.is_of_bank())
                         && self.observer.all_banks_answer().await
                 }
             };
@@ -212,18 +215,19 @@ impl<'a> Faults<'a> {
                 // The processes of a bank are killed in turn.
                 let processes = self.cluster.addresses().processes_of(bank);
                 let role = processes[self.injected.participant_kills as usize / 2 % processes.len()];
-                self.injected.save_violation_count(&self.observer, role).await;
-                self.kill_now(role, "a bank", fault.downtime)?;
+                if let Some(pause) = self.schedule.bank_pause() {
+                    self.cluster.pause(role)?;
+                    self.record_outage(Outage::PausedBank(role), "a bank", pause);
+                } else {
+                    self.injected.save_violation_count(&self.observer, role).await;
+                    self.kill_now(role, "a bank", fault.downtime)?;
+                }
                 self.injected.participant_kills += 1;
             }
             Victim::Database(bank) => {
                 if let Some(database) = self.cluster.databases().get(&bank).cloned() {
                     database.kill().await?;
-                    self.record_kill(
-                        KilledProcess::Database(database),
-                        "a database server",
-                        fault.downtime,
-                    );
+                    self.record_outage(Outage::Database(database), "a database server", fault.downtime);
                     self.injected.database_kills += 1;
                 }
             }
@@ -233,28 +237,37 @@ impl<'a> Faults<'a> {
 
     fn kill_now(&mut self, role: Role, what: &str, downtime: Duration) -> Result<(), FaultError> {
         self.cluster.kill(role)?;
-        self.record_kill(KilledProcess::Process(role), what, downtime);
+        self.record_outage(Outage::Process(role), what, downtime);
         Ok(())
     }
 
-    fn record_kill(&mut self, killed: KilledProcess, what: &str, downtime: Duration) {
+    fn record_outage(&mut self, outage: Outage, what: &str, downtime: Duration) {
         let finished = self.progress.now().finished;
+        let signal = match outage {
+            Outage::Process(_) | Outage::Database(_) => "9",
+            Outage::PausedBank(_) => "STOP",
+        };
         self.progress.print_event(&format!(
-            "after {finished} transfers: kill -9 of {killed}, {what}, for {downtime:?}"
+            "after {finished} transfers: kill -{signal} of {outage}, {what}, for {downtime:?}"
         ));
-        self.down.push((Instant::now() + downtime, killed));
+        self.down.push((Instant::now() + downtime, outage));
     }
 
     /// Restarts victims after their downtime. A database server restarts in a task of its own, because its recovery may last
     /// beyond the next kill.
     fn restart_due(&mut self) -> Result<(), FaultError> {
         let now = Instant::now();
-        let due: Vec<(Instant, KilledProcess)> = self.down.extract_if(.., |(due, _)| *due <= now).collect();
-        for (_, killed) in due {
-            self.progress.print_event(&format!("restarting {killed}"));
-            match killed {
-                KilledProcess::Process(role) => self.cluster.start_process(role)?,
-                KilledProcess::Database(database) => {
+        let due: Vec<(Instant, Outage)> = self.down.extract_if(.., |(due, _)| *due <= now).collect();
+        for (_, outage) in due {
+            let verb = match outage {
+                Outage::Process(_) | Outage::Database(_) => "restarting",
+                Outage::PausedBank(_) => "resuming",
+            };
+            self.progress.print_event(&format!("{verb} {outage}"));
+            match outage {
+                Outage::PausedBank(role) => self.cluster.resume(role)?,
+                Outage::Process(role) => self.cluster.start_process(role)?,
+                Outage::Database(database) => {
                     self.database_restarts
                         .spawn(async move { database.restart().await });
                 }

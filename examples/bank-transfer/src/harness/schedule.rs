@@ -69,6 +69,7 @@ pub struct Schedule {
     once: VecDeque<(u128, Fault)>,
     /// Periodic faults.
     repeated: Vec<PeriodicFault>,
+    bank_pause: Option<Duration>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -105,7 +106,7 @@ impl Schedule {
             once: once
                 .map(|(percent, victim)| (percent, Fault::of(victim)))
                 .collect(),
-            repeated: Vec::new(),
+            ..Self::default()
         }
     }
 
@@ -149,9 +150,18 @@ impl Schedule {
             repeated[index].slot = every * count(&repeated[..=index]) / count(&repeated);
         }
         Self {
-            once: VecDeque::new(),
             repeated,
+            ..Self::default()
         }
+    }
+
+    /// Replaces the kills of the banks' processes with pauses of this length, if any.
+    pub fn pausing_banks(self, bank_pause: Option<Duration>) -> Self {
+        Self { bank_pause, ..self }
+    }
+
+    pub(crate) fn bank_pause(&self) -> Option<Duration> {
+        self.bank_pause
     }
 
     /// Takes the next one-time fault if it is due.

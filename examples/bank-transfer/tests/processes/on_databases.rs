@@ -110,3 +110,17 @@ fn kills_of_bank_processes_abort_no_transfer() -> bool {
     }
     is_available
 }
+
+#[test]
+fn a_paused_process_that_resumes_loses_and_duplicates_nothing() {
+    let arguments = "--bank-north postgres --bank-south mariadb --bank-processes 2 --seconds 15 --in-flight 4 \
+                     --kill-bank-every 1s --kill-database-every 3600s --pause-banks-for 7s --json";
+    let output = run(&arguments.split_whitespace().collect::<Vec<_>>());
+    let (text, errors) = (stdout(&output), stderr(&output));
+    assert_eq!(output.status.code(), Some(0), "{text}{errors}");
+    let report: Value = serde_json::from_str(&text).unwrap();
+    for key in ["unknown", "violations", "left_prepared"] {
+        assert_eq!(report[key], 0, "{key}: {report}");
+    }
+    assert!(errors.contains("resuming bank-south"), "{errors}");
+}
