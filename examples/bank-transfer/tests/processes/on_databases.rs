@@ -10,6 +10,18 @@ use crate::program::{run, stderr, stdout};
 /// Maximum attempts of a run. A process starved of CPU time may lose its lease or a connection, which also aborts transfers.
 const ATTEMPTS: u32 = 5;
 
+/// Runs the program with arguments that include `--json`, and expects a clean audit. Returns the report and the standard error.
+fn run_audited(arguments: &[&str]) -> (Value, String) {
+    let output = run(arguments);
+    let (text, errors) = (stdout(&output), stderr(&output));
+    assert_eq!(output.status.code(), Some(0), "{text}{errors}");
+    let report: Value = serde_json::from_str(&text).unwrap();
+    for key in ["unknown", "violations", "left_prepared"] {
+        assert_eq!(report[key], 0, "{key}: {report}");
+    }
+    (report, errors)
+}
+
 /// Runs transfers while the leader, a bank and the database of this bank are killed, and returns the report.
 fn kill_database(bank: &str, database: &str, folder: &Path, further: &[&str]) -> Value {
     let (option, folder) = (format!("--{bank}"), folder.to_str().unwrap());
@@ -22,15 +34,9 @@ fn kill_database(bank: &str, database: &str, folder: &Path, further: &[&str]) ->
         "--data",
         folder,
     ];
-    let output = run(&[usual.as_slice(), further].concat());
-    let (text, errors) = (stdout(&output), stderr(&output));
-    assert_eq!(output.status.code(), Some(0), "{text}{errors}");
-    let report: Value = serde_json::from_str(&text).unwrap();
+    let (report, errors) = run_audited(&[usual.as_slice(), further].concat());
     for (key, expected) in [
         ("submitted", 300),
-        ("unknown", 0),
-        ("violations", 0),
-        ("left_prepared", 0),
         ("leader_kills", 1),
         ("participant_kills", 1),
         ("database_kills", 1),
@@ -73,7 +79,7 @@ fn a_bank_stays_available_when_one_process_is_killed() {
 }
 
 fn kills_of_bank_processes_abort_no_transfer() -> bool {
-    let output = run(&[
+    let (report, errors) = run_audited(&[
         "--bank-north",
         "postgres",
         "--bank-south",
@@ -90,12 +96,7 @@ fn kills_of_bank_processes_abort_no_transfer() -> bool {
         "3600s",
         "--json",
     ]);
-    let (text, errors) = (stdout(&output), stderr(&output));
-    assert_eq!(output.status.code(), Some(0), "{text}{errors}");
-    let report: Value = serde_json::from_str(&text).unwrap();
-    for key in ["unknown", "refused", "violations", "left_prepared"] {
-        assert_eq!(report[key], 0, "{key}: {report}");
-    }
+    assert_eq!(report["refused"], 0, "{report}");
     assert!(report["participant_kills"].as_u64().unwrap() > 0, "{report}");
     assert!(report["committed"].as_u64().unwrap() > 0, "{report}");
     assert!(errors.contains("kill -9 of bank-"), "{errors}");
@@ -115,12 +116,6 @@ fn kills_of_bank_processes_abort_no_transfer() -> bool {
 fn a_paused_process_that_resumes_loses_and_duplicates_nothing() {
     let arguments = "--bank-north postgres --bank-south mariadb --bank-processes 2 --seconds 15 --in-flight 4 \
                      --kill-bank-every 1s --kill-database-every 3600s --pause-banks-for 7s --json";
-    let output = run(&arguments.split_whitespace().collect::<Vec<_>>());
-    let (text, errors) = (stdout(&output), stderr(&output));
-    assert_eq!(output.status.code(), Some(0), "{text}{errors}");
-    let report: Value = serde_json::from_str(&text).unwrap();
-    for key in ["unknown", "violations", "left_prepared"] {
-        assert_eq!(report[key], 0, "{key}: {report}");
-    }
+    let (_, errors) = run_audited(&arguments.split_whitespace().collect::<Vec<_>>());
     assert!(errors.contains("resuming bank-south"), "{errors}");
 }

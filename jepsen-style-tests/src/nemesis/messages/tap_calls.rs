@@ -1,12 +1,12 @@
 //! Calls to a participant's tap, which records and holds the coordinators' messages. The calls are retried, because on a busy machine
 //! connects and handshakes time out.
 
-use std::error::Error;
 use std::io;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 use tonic::{Request, Response, Status};
+use unanimo_core::causes;
 use unanimo_proto::never_sent;
 
 use crate::cluster::Member;
@@ -39,8 +39,7 @@ where
 }
 
 fn may_connect_later(status: &Status) -> bool {
-    let causes = std::iter::successors(status.source(), |&error| error.source());
-    let is_refused = causes
+    let is_refused = causes(status)
         .filter_map(|error| error.downcast_ref::<io::Error>())
         .any(|error| error.kind() == io::ErrorKind::ConnectionRefused);
     never_sent(status) && !is_refused
