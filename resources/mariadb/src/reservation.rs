@@ -74,8 +74,8 @@ pub trait Reservation: Send + Sync + 'static {
 
     /// Applies the operation's visible effects. Runs at read committed, whatever the server's default, and so takes no gap locks.
     ///
-    /// If the process freezes or is cut off meanwhile, the server keeps the method's row locks for 30 s, or for about 6 s if
-    /// another process shares the journal.
+    /// If the process freezes or is cut off meanwhile, the server keeps the method's row locks for 30 s, or until another process of
+    /// a shared journal fences it.
     ///
     /// # Errors
     ///
