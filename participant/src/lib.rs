@@ -121,6 +121,7 @@ mod coordinator_client;
 pub mod database;
 mod error;
 mod failure_log;
+mod heartbeats;
 mod lifecycle;
 mod metrics;
 mod observer;

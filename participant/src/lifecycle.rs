@@ -64,6 +64,8 @@ pub(crate) struct Lifecycle {
     state: watch::Sender<ParticipantState>,
     /// Whether the cluster has confirmed this start.
     registered: watch::Sender<bool>,
+    /// With a shared journal, false until this process has registered its address, and while its heartbeats are overdue.
+    readiness: watch::Sender<bool>,
     /// Whether operations of new transactions are refused: the holds of earlier promises are missing, and an operation could take the
     /// resources of those promises.
     refuses_operations: AtomicBool,
@@ -77,6 +79,7 @@ impl Lifecycle {
         Self {
             state: watch::Sender::new(ParticipantState::Recovering),
             registered: watch::Sender::new(false),
+            readiness: watch::Sender::new(true),
             refuses_operations: AtomicBool::new(false),
             other_cluster: Notify::new(),
             runtime: Handle::current(),
@@ -161,6 +164,15 @@ impl Lifecycle {
             .subscribe()
             .wait_for(|registered| *registered)
             .await;
+    }
+
+    pub(crate) fn set_ready(&self, is_ready: bool) {
+        self.readiness
+            .send_if_modified(|known| std::mem::replace(known, is_ready) != is_ready);
+    }
+
+    pub(crate) fn readiness(&self) -> watch::Receiver<bool> {
+        self.readiness.subscribe()
     }
 
     /// Notes a call by another cluster, which may have replaced the participant's cluster.

@@ -22,8 +22,9 @@ use crate::backoff::Jitter;
 use crate::branch::{
     BranchRecovery, Branches, BranchesInDoubt, CommitSyncer, MessageRouter, SetAsideBranches, SharedBranches,
 };
+use crate::heartbeats::Heartbeats;
 use crate::lifecycle::Lifecycle;
-use crate::resource_manager::{CallSupervisor, EndedTransactions, ResourceCalls, StuckBranches};
+use crate::resource_manager::{CallSupervisor, EndedTransactions, StuckBranches};
 use crate::statistics::Counters;
 use crate::storage::Store;
 use crate::{DiskExecutor, ParticipantOptions, StartError, Statistics};
@@ -44,13 +45,14 @@ struct Inner {
     generation: Generation,
     registration_position: Position,
     store: Arc<Store>,
-    calls: Arc<ResourceCalls>,
     supervisor: Arc<CallSupervisor>,
     stuck: Arc<StuckBranches>,
     ended_transactions: Arc<EndedTransactions>,
     branches: Arc<Branches>,
     /// None with a data folder.
     shared_branches: Option<Arc<SharedBranches>>,
+    /// None with a data folder.
+    heartbeats: Option<Arc<Heartbeats>>,
     router: Arc<MessageRouter>,
     set_aside: SetAsideBranches,
     commit_syncer: Arc<CommitSyncer>,

@@ -34,7 +34,8 @@ pub type JournalFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, ResourceEr
 pub trait SharedJournal: Send + Sync + 'static {
     /// Heartbeat of this process, which serves at this address. Returns the state that all processes share. Called every second.
     ///
-    /// It should also kill the database sessions of processes whose heartbeats have stopped, so that their locks are released.
+    /// It should also kill the database sessions of processes whose heartbeats have stopped, so that their locks are released. It should
+    /// fail while this process cannot open the connections that transactions need.
     fn heartbeat<'a>(&'a self, address: &'a str) -> JournalFuture<'a, SharedState>;
 
     /// Records that the cluster has confirmed this generation. No transaction is promised before that.

@@ -1,11 +1,10 @@
-//! Tasks of a process that shares the participant's journal: heartbeats, registration, and adoption of promises.
+//! Tasks of a process that shares the participant's journal: registration, and adoption of promises.
 
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep};
 use unanimo_client::{CallError, Client};
 use unanimo_core::Generation;
 use unanimo_core::participant::Backoff;
@@ -19,11 +18,12 @@ use super::registration::{
     log_cluster_replacement, register_once,
 };
 use crate::backoff::Jitter;
-use crate::branch::{Branches, SharedBranches};
+use crate::branch::SharedBranches;
+use crate::heartbeats::Heartbeats;
 use crate::lifecycle::Lifecycle;
 use crate::resource_manager::{CallSupervisor, SharedCalls};
 use crate::shared_journal::{HEARTBEAT_INTERVAL, SharedState};
-use crate::{ParticipantOptions, ResourceError, StopReason};
+use crate::{ParticipantOptions, StopReason};
 
 /// Maintains the registration of a participant whose processes share a journal. It registers the addresses of all processes whenever they
 /// change, and each generation of the journal before that generation's first promise (R11).
@@ -34,12 +34,10 @@ pub(crate) struct SharedRegistrar {
     pub(crate) options: Arc<ParticipantOptions>,
     pub(crate) shared: Arc<SharedCalls>,
     pub(crate) supervisor: Arc<CallSupervisor>,
-    pub(crate) branches: Arc<Branches>,
+    pub(crate) heartbeats: Arc<Heartbeats>,
     pub(crate) shared_branches: Arc<SharedBranches>,
     pub(crate) lifecycle: Arc<Lifecycle>,
     pub(crate) jitter: Arc<Jitter>,
-    /// Whether the last heartbeat has failed.
-    pub(crate) is_failing: AtomicBool,
 }
 
 /// The last registration by this process.
@@ -49,8 +47,8 @@ struct LastRegistration {
     at: Instant,
 }
 
-/// The result of one heartbeat, with a registration if one is due.
-enum HeartbeatOutcome {
+/// The result of one attempt to bring the registration up to date.
+enum RegistrationOutcome {
     Registered,
     /// The attempt failed, and is retried with backoff.
     Failed,
@@ -75,28 +73,39 @@ impl SharedRegistrar {
         let initial_backoff = || Backoff::new(INITIAL_BACKOFF, self.check_interval());
         let mut other_cluster = pin!(self.wait_for_other_cluster(initial_backoff()));
         let mut cluster = self.identity.known();
+        let mut state = self.heartbeats.request().await;
         loop {
-            let delay = match self.heartbeat_and_register(&mut registered, &mut refusals).await {
-                HeartbeatOutcome::Registered => {
+            let retry_delay = match self.register_if_due(state, &mut registered, &mut refusals).await {
+                RegistrationOutcome::Registered => {
                     backoff.reset();
-                    HEARTBEAT_INTERVAL
+                    None
                 }
-                HeartbeatOutcome::Failed => self.jitter.of(backoff.next_delay()),
-                HeartbeatOutcome::Stopped => return,
+                RegistrationOutcome::Failed => Some(self.jitter.of(backoff.next_delay())),
+                RegistrationOutcome::Stopped => return,
             };
             let known = self.identity.known();
             if known != cluster {
                 other_cluster.set(self.wait_for_other_cluster(initial_backoff()));
                 cluster = known;
             }
-            tokio::select! {
-                () = self.with_heartbeats(tokio::time::sleep(delay)) => {}
+            state = tokio::select! {
+                state = self.next_state(retry_delay) => state,
                 next_backoff = other_cluster.as_mut() => {
                     other_cluster.set(self.wait_for_other_cluster(next_backoff));
                     registered = None;
+                    self.heartbeats.request().await
                 }
-            }
+            };
         }
+    }
+
+    /// The shared state after the delay of a retry, or else at the next regular heartbeat. None if the heartbeat fails.
+    async fn next_state(&self, retry_delay: Option<Duration>) -> Option<SharedState> {
+        let Some(delay) = retry_delay else {
+            return self.heartbeats.next().await;
+        };
+        sleep(delay).await;
+        self.heartbeats.request().await
     }
 
     /// Waits for a call from another cluster, and returns the backoff for the next one. Not cancel-safe: dropping the future during the
@@ -111,14 +120,15 @@ impl SharedRegistrar {
         self.options.retry_pause_max.saturating_mul(CHECK_INTERVAL_FACTOR)
     }
 
-    /// Sends a heartbeat, and registers the participant if that is due.
-    async fn heartbeat_and_register(
+    /// Registers the participant if the state of a heartbeat shows that this is due.
+    async fn register_if_due(
         &self,
+        state: Option<SharedState>,
         registered: &mut Option<LastRegistration>,
         refusals: &mut Refusals,
-    ) -> HeartbeatOutcome {
-        let Some(state) = self.send_heartbeat().await else {
-            return HeartbeatOutcome::Failed;
+    ) -> RegistrationOutcome {
+        let Some(state) = state else {
+            return RegistrationOutcome::Failed;
         };
         let generation = state.witness.generation;
         let is_known = registered.as_ref().is_some_and(|last| {
@@ -132,20 +142,19 @@ impl SharedRegistrar {
                     let sync = self
                         .supervisor
                         .try_once("all", "sync", self.shared.journal.sync());
-                    match self.with_heartbeats(sync).await {
+                    match sync.await {
                         Some(Some(witness)) => witness,
-                        Some(None) => return HeartbeatOutcome::Failed,
-                        None => return HeartbeatOutcome::Stopped,
+                        Some(None) => return RegistrationOutcome::Failed,
+                        None => return RegistrationOutcome::Stopped,
                     }
                 }
                 // Registers the position from when the database server started, because a newer position would hide missing records.
                 false => state.witness,
             };
-            match self.with_heartbeats(self.register(&state, witness)).await {
+            match self.register(&state, witness).await {
                 Ok(identity) => {
-                    let confirmed = self.with_heartbeats(self.handle_confirmation(generation, identity));
-                    if confirmed.await.is_none() {
-                        return HeartbeatOutcome::Stopped;
+                    if self.handle_confirmation(generation, identity).await.is_none() {
+                        return RegistrationOutcome::Stopped;
                     }
                 }
                 Err(error) => return self.handle_refusal(witness, error, refusals).await,
@@ -157,18 +166,7 @@ impl SharedRegistrar {
                 at: Instant::now(),
             });
         }
-        HeartbeatOutcome::Registered
-    }
-
-    /// Awaits a call or a backoff, and sends heartbeats meanwhile.
-    async fn with_heartbeats<T>(&self, call: impl Future<Output = T>) -> T {
-        let mut call = pin!(call);
-        loop {
-            if let Ok(done) = timeout(HEARTBEAT_INTERVAL, call.as_mut()).await {
-                return done;
-            }
-            self.send_heartbeat().await;
-        }
+        RegistrationOutcome::Registered
     }
 
     /// Adopts promises whose process may be dead, until the participant stops. This is a separate loop, because adoption blocks until the
@@ -177,36 +175,6 @@ impl SharedRegistrar {
         while self.shared_branches.adopt_open_promises().await.is_some()
             && self.supervisor.wait(HEARTBEAT_INTERVAL).await.is_some()
         {}
-    }
-
-    /// Sends a heartbeat, and returns the shared state. None while the database is unavailable, which is logged once. A failure of
-    /// the journal stops the participant (R10).
-    async fn send_heartbeat(&self) -> Option<SharedState> {
-        let participant = &self.options.name;
-        let state = match self.shared.journal.heartbeat(&self.options.address).await {
-            Ok(state) => state,
-            Err(ResourceError::Failed { source }) => return self.supervisor.fail_stop(source),
-            Err(error) => {
-                if !self.is_failing.swap(true, Ordering::Relaxed) {
-                    tracing::warn!(%participant, %error, "the journal in the database is unavailable; retrying");
-                }
-                return None;
-            }
-        };
-        self.is_failing.store(false, Ordering::Relaxed);
-        let generation = state.witness.generation;
-        if self.shared.update_progress(&state) {
-            self.lifecycle.unregister();
-            tracing::warn!(%participant, %generation, "the database server has restarted, its tables were restored or rewritten, or no process was connected; registering its data again");
-        }
-        self.branches.raise_watermark(state.closed);
-        if state.identity.is_some() {
-            self.set_identity(state.identity);
-        }
-        if state.is_confirmed && !self.lifecycle.is_registered() {
-            self.lifecycle.register();
-        }
-        Some(state)
     }
 
     async fn handle_confirmation(
@@ -219,27 +187,13 @@ impl SharedRegistrar {
             self.lifecycle.stop(StopReason::Refused { message });
             return None;
         }
-        let journal = &self.shared.journal;
-        let confirm = || journal.confirm(generation, identity);
-        self.supervisor.retry_until_done("confirm", confirm).await?;
         log_cluster_replacement(&self.options, &self.identity, identity);
-        self.set_identity(identity);
-        // If the database server has restarted meanwhile, the next round registers the new generation.
-        let is_current = self.shared.generation() == generation;
-        if is_current && !self.lifecycle.is_registered() {
-            let participant = &self.options.name;
-            tracing::info!(%participant, %generation, "registered");
-            self.lifecycle.register();
-        }
+        let confirm = || self.shared.journal.confirm(generation, identity);
+        self.supervisor.retry_until_done("confirm", confirm).await?;
+        // The confirmation takes effect with a heartbeat, as in the other processes.
+        self.heartbeats.request().await;
+        self.heartbeats.note_registration();
         Some(())
-    }
-
-    /// Sets the identity of the cluster whose calls are accepted.
-    fn set_identity(&self, identity: Option<ClusterIdentity>) {
-        if self.identity.known() != identity {
-            self.branches.mark_promises_outdated();
-        }
-        self.identity.set(identity);
     }
 
     async fn handle_refusal(
@@ -247,7 +201,7 @@ impl SharedRegistrar {
         refused: Witness,
         error: CallError,
         refusals: &mut Refusals,
-    ) -> HeartbeatOutcome {
+    ) -> RegistrationOutcome {
         // Whether the cluster has refused the position at which the current generation began.
         let mut is_old_copy = false;
         if let CallError::Refused {
@@ -255,12 +209,12 @@ impl SharedRegistrar {
             ..
         } = &error
         {
-            let Some(state) = self.send_heartbeat().await else {
-                return HeartbeatOutcome::Failed;
+            let Some(state) = self.heartbeats.request().await else {
+                return RegistrationOutcome::Failed;
             };
             // The vote of another process has overtaken the registration. Under load this can happen any number of times.
             if state.is_confirmed && state.witness > refused {
-                return HeartbeatOutcome::Failed;
+                return RegistrationOutcome::Failed;
             }
             // If the witness differs, another process has begun a generation.
             is_old_copy = state.witness == refused && !state.is_confirmed;
@@ -273,18 +227,18 @@ impl SharedRegistrar {
             } => {
                 if is_old_copy || refusals.limit_reached() {
                     self.lifecycle.stop(StopReason::Outdated { message });
-                    return HeartbeatOutcome::Stopped;
+                    return RegistrationOutcome::Stopped;
                 }
             }
             CallError::Refused { reason, message } if refusals.are_permanent(reason, &self.client) => {
                 self.lifecycle.stop(StopReason::Refused { message });
-                return HeartbeatOutcome::Stopped;
+                return RegistrationOutcome::Stopped;
             }
             error => {
                 tracing::warn!(participant = %self.options.name, %error, "registration failed; retrying");
             }
         }
-        HeartbeatOutcome::Failed
+        RegistrationOutcome::Failed
     }
 
     async fn register(

@@ -59,6 +59,10 @@ impl<C> IdleConnections<C> {
         drop(connections);
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.lock().is_empty()
+    }
+
     fn lock(&self) -> MutexGuard<'_, Vec<(C, Instant)>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }

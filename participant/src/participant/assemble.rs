@@ -23,6 +23,7 @@ use crate::branch::{
     BranchRecovery, Branches, BranchesInDoubt, CommitSyncer, Dependencies, MessageRouter, SetAsideBranches,
     SharedBranches,
 };
+use crate::heartbeats::Heartbeats;
 use crate::lifecycle::{Lifecycle, spawn_supervised};
 use crate::observer::observe;
 use crate::peers::Peers;
@@ -216,6 +217,7 @@ impl Assembly {
         let dependencies = self.build_dependencies(&mut storage);
         let branches = Arc::new(Branches::new(&dependencies));
         let shared_branches = SharedBranches::new(&branches, &dependencies).map(Arc::new);
+        let heartbeats = Heartbeats::new(&branches, &dependencies, &self.identity).map(Arc::new);
         let set_aside = SetAsideBranches::new(&branches, &dependencies);
         let commit_syncer = Arc::new(CommitSyncer::new(&branches, &dependencies));
         spawn_tasks(&branches, &dependencies, self.parts.writing);
@@ -237,12 +239,12 @@ impl Assembly {
             set_aside,
             commit_syncer,
             recovery: Arc::new(BranchRecovery::new(&branches, &dependencies)),
-            calls: dependencies.calls,
             supervisor: dependencies.supervisor,
             stuck: dependencies.stuck,
             ended_transactions: dependencies.ended,
             branches,
             shared_branches,
+            heartbeats,
             in_doubt: dependencies.in_doubt,
             lifecycle: self.lifecycle,
             counters: dependencies.counters,
@@ -286,8 +288,8 @@ fn shared_calls(
     let journal = manager.shared_journal()?;
     let (name, clock) = (options.name.clone(), Arc::clone(&parts.clock));
     let (cluster, connector) = (options.cluster.clone(), Arc::clone(&parts.connector));
-    let peers = Peers::new(cluster, name.clone(), connector, Arc::clone(&clock));
-    Some(Arc::new(SharedCalls::new(journal, peers, name, clock)))
+    let peers = Peers::new(cluster, name, connector, Arc::clone(&clock));
+    Some(Arc::new(SharedCalls::new(journal, peers, options, clock)))
 }
 
 fn check_certificate(options: &ParticipantOptions, credentials: &Credentials) -> Result<(), StartError> {

@@ -1,6 +1,5 @@
 //! Recovery of an open participant, which runs once, and the start of its calls to the coordinators.
 
-use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, PoisonError};
 
 use unanimo_core::TransactionId;
@@ -83,7 +82,8 @@ impl Participant {
         inner.lifecycle.serve();
         // Sent before any task starts that may stop the participant.
         inner.recovered.send_replace(true);
-        if let Some(shared_branches) = &inner.shared_branches {
+        if let (Some(shared_branches), Some(heartbeats)) = (&inner.shared_branches, &inner.heartbeats) {
+            spawn_supervised(&inner.lifecycle, Arc::clone(heartbeats).run());
             let registrar = SharedRegistrar {
                 client: inner.client.clone(),
                 credentials: inner.credentials.clone(),
@@ -92,10 +92,9 @@ impl Participant {
                 shared: shared_branches.journal_calls(),
                 supervisor: Arc::clone(&inner.supervisor),
                 shared_branches: Arc::clone(shared_branches),
-                branches: Arc::clone(&inner.branches),
+                heartbeats: Arc::clone(heartbeats),
                 lifecycle: Arc::clone(&inner.lifecycle),
                 jitter: Arc::clone(&inner.jitter),
-                is_failing: AtomicBool::new(false),
             };
             spawn_supervised(&inner.lifecycle, registrar.run());
         } else {

@@ -130,13 +130,16 @@ impl Inner {
         }
         self.lifecycle.begin_shutdown();
         self.tasks.close();
-        let ending = self.calls.leave_after(&self.options.address, async {
+        let ending = async {
             // Pending commits may hold locks that running calls wait for, and some calls may never end.
             self.commit_syncer.sync().await;
             self.tasks.wait().await;
             self.commit_syncer.sync().await;
             self.set_aside.retry_at_shutdown().await;
-        });
+            if let Some(heartbeats) = &self.heartbeats {
+                heartbeats.leave().await;
+            }
+        };
         // A separate timeout, because a single branch in doubt uses up the timeout of the drain.
         if timeout(shutdown_timeout, ending).await.is_err() {
             let (participant, calls) = (&self.options.name, self.tasks.len());

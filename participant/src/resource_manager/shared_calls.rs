@@ -6,10 +6,10 @@ use unanimo_core::table::Witness;
 use unanimo_core::{Generation, ParticipantId, TransactionId};
 use unanimo_proto::transport::Clock;
 
-use crate::ResourceError;
 use crate::failure_log::FailureLog;
 use crate::peers::Peers;
 use crate::shared_journal::{SharedJournal, SharedState};
+use crate::{ParticipantOptions, ResourceError};
 
 /// Placeholder redo of a branch whose joined operations were all read-only. The shared journal keeps the transaction locked, and the
 /// resource manager holds nothing.
@@ -21,6 +21,8 @@ pub(crate) struct SharedCalls {
     /// The other processes.
     pub(crate) peers: Peers,
     pub(super) participant: ParticipantId,
+    /// The address of this process.
+    pub(super) address: String,
     pub(super) clock: Arc<dyn Clock>,
     /// Rate-limits the logged errors, because the handler of a decision polls the journal until the promise is readable.
     pub(super) unreadable_promises: FailureLog,
@@ -38,13 +40,14 @@ impl SharedCalls {
     pub(crate) fn new(
         journal: Arc<dyn SharedJournal>,
         peers: Peers,
-        participant: ParticipantId,
+        options: &ParticipantOptions,
         clock: Arc<dyn Clock>,
     ) -> Self {
         Self {
             journal,
             peers,
-            participant,
+            participant: options.name.clone(),
+            address: options.address.clone(),
             clock,
             unreadable_promises: FailureLog::default(),
             progress: Mutex::default(),

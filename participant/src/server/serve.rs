@@ -32,6 +32,8 @@ use crate::{Endpoint, Participant, ServeError, StopReason};
 /// Time for connections to close after every call has been answered.
 const CLOSE_GRACE_PERIOD: Duration = Duration::from_millis(500);
 
+const SERVICE: &str = <ParticipantServer<Endpoint> as NamedService>::NAME;
+
 impl Participant {
     /// Serves the participant, gRPC health and reflection on this listener, for services without methods of
     /// their own. When `shutdown` resolves, the participant is [shut down](Self::shutdown), and the server
@@ -162,14 +164,16 @@ impl Participant {
     }
 
     /// gRPC health for a server that the caller builds. It reports `SERVING` while this participant serves, both for the participant's gRPC
-    /// service name and for the empty name. Spawns a task that keeps the status up to date.
+    /// service name and for the empty name. With a shared journal, the service name also requires that this process has registered its
+    /// address, and has sent a heartbeat within five seconds. Spawns a task that keeps the status up to date.
     pub fn health_service(&self) -> HealthServer<HealthService> {
         let reporter = HealthReporter::new();
         let service = HealthService::from_health_reporter(reporter.clone());
         let now = self.lifecycle().state().borrow().clone();
+        let is_ready = *self.lifecycle().readiness().borrow();
         // Set before the first request. Nothing else has the reporter yet, so the future is ready
         // immediately.
-        let reported = set_status(&reporter, &now).now_or_never();
+        let reported = set_status(&reporter, &now, is_ready).now_or_never();
         assert!(
             reported.is_some(),
             "setting the initial health status must not block"
@@ -239,12 +243,17 @@ impl<S: Service<R>, R> Service<R> for CountedService<S> {
 
 /// Reports the state of the participant to gRPC health until it has stopped.
 async fn report(lifecycle: Arc<Lifecycle>, reporter: HealthReporter) {
-    let mut state = lifecycle.state();
+    let (mut state, mut readiness) = (lifecycle.state(), lifecycle.readiness());
     loop {
-        let now = state.borrow_and_update().clone();
-        set_status(&reporter, &now).await;
-        if matches!(now, ParticipantState::Stopped(_)) || state.changed().await.is_err() {
+        let (now, is_ready) = (state.borrow_and_update().clone(), *readiness.borrow_and_update());
+        set_status(&reporter, &now, is_ready).await;
+        if matches!(now, ParticipantState::Stopped(_)) {
             return release_watchers(reporter).await;
+        }
+        // Both are cancel-safe. They fail only without a sender, and `lifecycle` owns the senders.
+        tokio::select! {
+            _ = state.changed() => {}
+            _ = readiness.changed() => {}
         }
     }
 }
@@ -252,7 +261,7 @@ async fn report(lifecycle: Arc<Lifecycle>, reporter: HealthReporter) {
 /// Ends the streams of health watchers after the final status, because the server waits for open streams. Later requests get the same
 /// status.
 async fn release_watchers(mut reporter: HealthReporter) {
-    for service in ["", <ParticipantServer<Endpoint> as NamedService>::NAME] {
+    for service in ["", SERVICE] {
         reporter.clear_service_status(service).await;
         reporter
             .set_service_status(service, ServingStatus::NotServing)
@@ -260,12 +269,14 @@ async fn release_watchers(mut reporter: HealthReporter) {
     }
 }
 
-async fn set_status(reporter: &HealthReporter, state: &ParticipantState) {
-    if matches!(state, ParticipantState::Serving) {
-        reporter.set_service_status("", ServingStatus::Serving).await;
-        reporter.set_serving::<ParticipantServer<Endpoint>>().await;
-    } else {
-        reporter.set_service_status("", ServingStatus::NotServing).await;
-        reporter.set_not_serving::<ParticipantServer<Endpoint>>().await;
+/// The empty name ignores readiness, because a liveness probe must not restart all processes during an outage of their database.
+async fn set_status(reporter: &HealthReporter, state: &ParticipantState, is_ready: bool) {
+    let is_serving = matches!(state, ParticipantState::Serving);
+    for (service, is_healthy) in [("", is_serving), (SERVICE, is_serving && is_ready)] {
+        let status = match is_healthy {
+            true => ServingStatus::Serving,
+            false => ServingStatus::NotServing,
+        };
+        reporter.set_service_status(service, status).await;
     }
 }

@@ -9,6 +9,9 @@ use futures::future::{select_all, try_join_all};
 use tokio::net::TcpListener;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
+use tonic_health::pb::HealthCheckRequest;
+use tonic_health::pb::health_check_response::ServingStatus;
+use tonic_health::pb::health_client::HealthClient;
 use unanimo_core::table::{ClusterIdentity, Witness};
 use unanimo_core::{Generation, Position, PromiseState, RequestHash, Vote};
 use unanimo_participant::shared_journal::{JournalFuture, Lookup, Promise, SharedJournal, SharedState};
@@ -38,6 +41,8 @@ struct Journal {
     lookup_gate: Arc<Mutex<Option<oneshot::Receiver<()>>>>,
     /// Like `lookup_gate`, for the next sync.
     sync_gate: Arc<Mutex<Option<oneshot::Receiver<()>>>>,
+    /// Like `lookup_gate`, for the next heartbeat.
+    heartbeat_gate: Arc<Mutex<Option<oneshot::Receiver<()>>>>,
     /// A transaction whose lookups fail.
     unreadable: Option<TransactionId>,
     /// The answer of `open_promises`.
@@ -79,6 +84,7 @@ impl Journal {
             lookups: Arc::default(),
             lookup_gate: Arc::default(),
             sync_gate: Arc::default(),
+            heartbeat_gate: Arc::default(),
             unreadable: None,
             open: Vec::new(),
             operating: Arc::default(),
@@ -114,14 +120,15 @@ async fn pass<T>(gate: Option<oneshot::Receiver<()>>, answer: impl Future<Output
 
 impl SharedJournal for Journal {
     fn heartbeat<'a>(&'a self, address: &'a str) -> JournalFuture<'a, SharedState> {
-        self.answer(|state| {
+        let state = self.answer(|state| {
             self.heartbeats.fetch_add(1, Ordering::Relaxed);
             state.witness.position.0 += u64::from(self.is_busy.load(Ordering::Relaxed));
             if !state.addresses.iter().any(|known| known == address) {
                 state.addresses.push(address.to_owned());
             }
             state.clone()
-        })
+        });
+        Box::pin(pass(self.heartbeat_gate.lock().unwrap().take(), state))
     }
 
     fn confirm(&self, generation: Generation, identity: Option<ClusterIdentity>) -> JournalFuture<'_, ()> {
@@ -778,6 +785,39 @@ async fn a_process_that_has_refused_forwards_an_abort_to_the_holder() {
 }
 
 #[tokio::test]
+async fn a_process_that_has_replaced_the_holder_votes_on_the_operation() {
+    let (coordinator, journal) = (FakeCoordinator::start(), Journal::new());
+    let (_asked, peer) = start(&coordinator, journal.clone()).await;
+    // In its view the dead holder has lost the branch.
+    let (replacement, _) = start(&coordinator, Journal::new()).await;
+    serve_holder(&replacement, &journal, transaction(2)).await;
+    let voted = peer
+        .prepare_message(&Peer::message(transaction(2), Some("read")))
+        .await;
+    assert_eq!(voted.unwrap().vote, Vote::ReadOnly);
+}
+
+#[tokio::test]
+async fn a_process_forwards_nothing_to_its_own_address() {
+    let (coordinator, journal) = (FakeCoordinator::start(), Journal::new());
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let mut options = options(&coordinator);
+    options.address = listener.local_addr().unwrap().to_string();
+    options.acknowledge_within = Duration::from_secs(60);
+    let (held, by) = (transaction(2), Some(options.address.clone()));
+    journal.promises.lock().unwrap().insert(held, Lookup::Held { by });
+    let peer = Peer::new(&Participant::start(options, journal.clone()).await.unwrap());
+    let release = async {
+        eventually("polling", || journal.lookups.load(Ordering::Relaxed) > 3).await;
+        journal.promises.lock().unwrap().remove(&held);
+    };
+    tokio::select! {
+        _ = listener.accept() => panic!("the process has called itself"),
+        (acknowledged, ()) = async { tokio::join!(peer.abort(held), release) } => acknowledged.unwrap(),
+    }
+}
+
+#[tokio::test]
 async fn a_frozen_holder_delays_a_branch_only_until_its_deadline() {
     let coordinator = FakeCoordinator::start();
     let journal = Journal::new();
@@ -897,6 +937,71 @@ async fn heartbeats_continue_while_a_shutdown_waits_for_a_call() {
     shutdown.await.unwrap();
     let sent = journal.heartbeats.load(Ordering::Relaxed) - before;
     assert!(sent + 1 >= shutdown_timeout.as_secs(), "{sent} heartbeats");
+}
+
+/// Makes the next heartbeat hang until the returned sender is dropped.
+async fn stall_heartbeat(journal: &Journal) -> oneshot::Sender<()> {
+    let (stalled, gate) = oneshot::channel();
+    *journal.heartbeat_gate.lock().unwrap() = Some(gate);
+    eventually("a heartbeat", || journal.heartbeat_gate.lock().unwrap().is_none()).await;
+    stalled
+}
+
+/// A cancelled heartbeat could reach the database later, and list the process again.
+#[tokio::test]
+async fn a_process_leaves_only_after_its_running_heartbeat() {
+    let (coordinator, journal) = (FakeCoordinator::start(), Journal::new());
+    let (participant, _peer) = start(&coordinator, journal.clone()).await;
+    let stalled = stall_heartbeat(&journal).await;
+    tokio::time::pause();
+    timeout(Duration::from_secs(1), participant.shutdown())
+        .await
+        .unwrap_err();
+    assert!(!journal.has_left.load(Ordering::Relaxed));
+    stalled.send(()).unwrap();
+    participant.shutdown().await;
+    assert!(journal.has_left.load(Ordering::Relaxed));
+}
+
+/// Waits until gRPC health reports this status for the participant's service.
+async fn until_health(participant: &Participant, status: ServingStatus) {
+    let mut health = HealthClient::new(participant.health_service());
+    let service = "unanimo.v1.Participant".to_owned();
+    let mut watched = health.watch(HealthCheckRequest { service }).await.unwrap();
+    while watched.get_mut().message().await.unwrap().unwrap().status() != status {}
+}
+
+#[tokio::test]
+async fn a_process_is_ready_once_the_cluster_knows_its_address() {
+    let (coordinator, journal) = (FakeCoordinator::start(), Journal::new());
+    journal.state.lock().unwrap().is_confirmed = true;
+    // The registration begins with a sync.
+    let stalled = journal.disk.lock().await;
+    let (participant, _peer) = start(&coordinator, journal.clone()).await;
+    tokio::select! {
+        () = until_health(&participant, ServingStatus::Serving) => panic!("ready before the registration"),
+        () = eventually("heartbeats", || journal.heartbeats.load(Ordering::Relaxed) > 2) => {}
+    }
+    drop(stalled);
+    let ready = until_health(&participant, ServingStatus::Serving);
+    timeout(Duration::from_secs(60), ready).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_process_without_heartbeats_is_alive_but_not_ready() {
+    let (coordinator, journal) = (FakeCoordinator::start(), Journal::new());
+    let (participant, _peer) = start(&coordinator, journal.clone()).await;
+    let until = |status| timeout(Duration::from_secs(60), until_health(&participant, status));
+    until(ServingStatus::Serving).await.unwrap();
+    tokio::time::pause();
+    until(ServingStatus::NotServing).await.unwrap_err();
+    let stalled = stall_heartbeat(&journal).await;
+    until(ServingStatus::NotServing).await.unwrap();
+    let mut health = HealthClient::new(participant.health_service());
+    let alive = health.check(HealthCheckRequest::default()).await.unwrap();
+    assert_eq!(alive.get_ref().status(), ServingStatus::Serving);
+    drop(stalled);
+    until(ServingStatus::Serving).await.unwrap();
 }
 
 /// Without heartbeats the other processes would consider this process dead, and end its transactions.

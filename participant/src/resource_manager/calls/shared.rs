@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::sync::Notify;
 use unanimo_core::participant::{Backoff, shared_commit_witness};
 use unanimo_core::table::Witness;
 use unanimo_core::{
@@ -19,7 +18,7 @@ use crate::peers::PeerAnswer;
 use crate::resource_error::OtherHolder;
 use crate::resource_manager::shared_calls::{LOCKED, SharedCalls};
 use crate::resource_manager::supervisor::truncated;
-use crate::shared_journal::{HEARTBEAT_INTERVAL, Lookup, Promise, SharedState};
+use crate::shared_journal::{Lookup, Promise, SharedState};
 
 /// Poll interval while another process works on a transaction.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -77,7 +76,7 @@ impl ResourceCalls {
                 }
                 PrepareAttempt::Retryable { reason } => reason,
             };
-            if let Some(resolution) = self.ask_holder(shared, transaction, &request).await? {
+            if let Some(resolution) = self.ask_holder(shared, transaction, operation, &request).await? {
                 return Some(resolution);
             }
             if shared.clock.now() >= request.deadline {
@@ -97,6 +96,7 @@ impl ResourceCalls {
         &self,
         shared: &SharedCalls,
         transaction: TransactionId,
+        operation: &Operation,
         request: &PrepareRequest,
     ) -> Option<Option<Resolution>> {
         let by = match self.find(shared, transaction).await? {
@@ -112,8 +112,9 @@ impl ResourceCalls {
         let Some(address) = by else {
             return Some(None);
         };
+        // Includes the operation, because a process that has replaced the holder would vote No without it.
         let asked = BranchInput::Prepare(PrepareRequest {
-            operation: None,
+            operation: Some(operation.clone()),
             ..request.clone()
         });
         let within = request.deadline.since(shared.clock.now()).max(POLL_INTERVAL);
@@ -142,6 +143,10 @@ impl ResourceCalls {
         transaction: TransactionId,
         input: &BranchInput,
     ) -> Option<PeerAnswer> {
+        // Such a holder is the dead predecessor of this process, and the call would recurse.
+        if address == shared.address {
+            return None;
+        }
         // TCP keep-alive does not detect a paused holder, because its kernel answers the probes.
         let released = async {
             loop {
@@ -345,32 +350,6 @@ impl ResourceCalls {
             }
             self.supervisor.wait(POLL_INTERVAL).await?;
         }
-    }
-
-    /// Awaits the last calls of a shutdown, and sends heartbeats meanwhile, so that no other process fences these calls. Then removes this
-    /// process from those that share the journal. If that fails, the others remove it later.
-    pub(crate) async fn leave_after(&self, address: &str, last_calls: impl Future<Output = ()>) {
-        let Some(shared) = &self.shared else {
-            return last_calls.await;
-        };
-        let ended = Notify::new();
-        let ending = async {
-            last_calls.await;
-            ended.notify_one();
-        };
-        // A running heartbeat is not cancelled, because it could reach the database after the removal.
-        let heartbeats = async {
-            while tokio::time::timeout(HEARTBEAT_INTERVAL, ended.notified())
-                .await
-                .is_err()
-            {
-                let call = async { shared.journal.heartbeat(address).await };
-                let _ = self.supervisor.attempt("all", "heartbeat", call).await;
-            }
-        };
-        tokio::join!(ending, heartbeats);
-        let call = async { shared.journal.leave().await };
-        let _ = self.supervisor.attempt("all", "leave", call).await;
     }
 
     /// Makes earlier commits durable, provided that they began in the returned generation: see [`shared_commit_witness`]. None if the

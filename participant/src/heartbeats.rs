@@ -1,0 +1,173 @@
+//! Heartbeats of a process in a shared journal. One task sends them from the end of recovery until the process leaves, and applies the
+//! state that they return, so a stale reply never overwrites a newer one.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tokio::sync::{Notify, oneshot};
+use tokio::time::timeout;
+use unanimo_proto::identity::IdentityHeader;
+
+use crate::branch::{Branches, Dependencies};
+use crate::lifecycle::Lifecycle;
+use crate::resource_manager::{CallSupervisor, SharedCalls};
+use crate::shared_journal::{HEARTBEAT_INTERVAL, SharedState};
+use crate::{ParticipantOptions, ResourceError};
+
+/// Time without a successful heartbeat after which the process reports that it is not ready.
+const READINESS_TIMEOUT: Duration = Duration::from_secs(5);
+
+pub(crate) struct Heartbeats {
+    shared: Arc<SharedCalls>,
+    options: Arc<ParticipantOptions>,
+    supervisor: Arc<CallSupervisor>,
+    branches: Arc<Branches>,
+    identity: IdentityHeader,
+    lifecycle: Arc<Lifecycle>,
+    /// Locked during each heartbeat, so that none reaches the database after the process has left.
+    status: tokio::sync::Mutex<HeartbeatStatus>,
+    /// The callers that wait for the next heartbeat.
+    waiters: Mutex<Vec<oneshot::Sender<SharedState>>>,
+    requested: Notify,
+    succeeded: Notify,
+    address_registered: Notify,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum HeartbeatStatus {
+    Succeeding,
+    Failing,
+    /// The process has left.
+    Ended,
+}
+
+impl Heartbeats {
+    /// None for a participant with a data folder.
+    pub(crate) fn new(
+        branches: &Arc<Branches>,
+        dependencies: &Dependencies,
+        identity: &IdentityHeader,
+    ) -> Option<Self> {
+        let shared = dependencies.calls.shared().cloned()?;
+        dependencies.lifecycle.set_ready(false);
+        Some(Self {
+            shared,
+            options: Arc::clone(&dependencies.options),
+            supervisor: Arc::clone(&dependencies.supervisor),
+            branches: Arc::clone(branches),
+            identity: identity.clone(),
+            lifecycle: Arc::clone(&dependencies.lifecycle),
+            status: tokio::sync::Mutex::new(HeartbeatStatus::Succeeding),
+            waiters: Mutex::default(),
+            requested: Notify::new(),
+            succeeded: Notify::new(),
+            address_registered: Notify::new(),
+        })
+    }
+
+    /// Runs until the process has left or stopped. Continues during a shutdown, because the other processes would fence its last calls.
+    pub(crate) async fn run(self: Arc<Self>) {
+        tokio::select! {
+            biased;
+            _ = self.lifecycle.stopped() => {}
+            () = self.keep_sending() => {}
+            () = self.report_readiness() => {}
+        }
+    }
+
+    /// The state that the next regular heartbeat returns. None if that heartbeat fails. Never resolves after the last heartbeat.
+    pub(crate) fn next(&self) -> impl Future<Output = Option<SharedState>> + use<> {
+        let (waiter, state) = oneshot::channel();
+        self.waiters().push(waiter);
+        async { state.await.ok() }
+    }
+
+    /// Like [`next`](Self::next), without waiting for the interval.
+    pub(crate) async fn request(&self) -> Option<SharedState> {
+        let state = self.next();
+        self.requested.notify_one();
+        state.await
+    }
+
+    /// Notes that the cluster knows the address of this process.
+    pub(crate) fn note_registration(&self) {
+        self.address_registered.notify_one();
+    }
+
+    /// Removes this process from those that share the journal. If that fails, the others remove it later.
+    pub(crate) async fn leave(&self) {
+        *self.status.lock().await = HeartbeatStatus::Ended;
+        let call = async { self.shared.journal.leave().await };
+        self.supervisor.try_once("all", "leave", call).await;
+    }
+
+    async fn keep_sending(&self) {
+        loop {
+            let _ = timeout(HEARTBEAT_INTERVAL, self.requested.notified()).await;
+            let mut status = self.status.lock().await;
+            if *status == HeartbeatStatus::Ended {
+                return;
+            }
+            let waiters = std::mem::take(&mut *self.waiters());
+            if let Some(state) = self.send(&mut status).await {
+                self.apply(&state);
+                self.succeeded.notify_one();
+                for waiter in waiters {
+                    let _ = waiter.send(state.clone());
+                }
+            }
+        }
+    }
+
+    /// None while the database is unavailable, which is logged once. A failure of the journal stops the participant (R10).
+    async fn send(&self, status: &mut HeartbeatStatus) -> Option<SharedState> {
+        match self.shared.journal.heartbeat(&self.options.address).await {
+            Ok(state) => {
+                *status = HeartbeatStatus::Succeeding;
+                Some(state)
+            }
+            Err(ResourceError::Failed { source }) => self.supervisor.fail_stop(source),
+            Err(error) => {
+                if std::mem::replace(status, HeartbeatStatus::Failing) != HeartbeatStatus::Failing {
+                    tracing::warn!(participant = %self.options.name, %error, "the journal in the database is unavailable; retrying");
+                }
+                None
+            }
+        }
+    }
+
+    fn apply(&self, state: &SharedState) {
+        let (participant, generation) = (&self.options.name, state.witness.generation);
+        if self.shared.update_progress(state) {
+            self.lifecycle.unregister();
+            tracing::warn!(
+                %participant, %generation,
+                "the database server has restarted, its tables were restored or rewritten, or no process was connected; registering its \
+                 data again"
+            );
+        }
+        self.branches.raise_watermark(state.closed);
+        if state.identity.is_some() && state.identity != self.identity.known() {
+            self.branches.mark_promises_outdated();
+            self.identity.set(state.identity);
+        }
+        if state.is_confirmed && !self.lifecycle.is_registered() {
+            tracing::info!(%participant, %generation, "registered");
+            self.lifecycle.register();
+        }
+    }
+
+    /// A separate loop, because a heartbeat may hang for longer than the timeout.
+    async fn report_readiness(&self) {
+        // Otherwise a rolling deployment could stop all processes whose addresses the cluster knows.
+        self.address_registered.notified().await;
+        loop {
+            let succeeded = timeout(READINESS_TIMEOUT, self.succeeded.notified()).await;
+            self.lifecycle.set_ready(succeeded.is_ok());
+        }
+    }
+
+    fn waiters(&self) -> MutexGuard<'_, Vec<oneshot::Sender<SharedState>>> {
+        self.waiters.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
