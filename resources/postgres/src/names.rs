@@ -102,7 +102,12 @@ impl Names {
 
     /// The `application_name` of this run.
     pub(crate) fn application(&self) -> String {
-        format!("{}{}", self.applications(), self.incarnation)
+        self.application_of(self.incarnation)
+    }
+
+    /// The `application_name` of a process.
+    pub(crate) fn application_of(&self, process: impl std::fmt::Display) -> String {
+        format!("{}{process}", self.applications())
     }
 
     /// The process that owns the connection with this `application_name`.

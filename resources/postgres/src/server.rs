@@ -87,6 +87,12 @@ impl Server {
         self.for_records.open().await
     }
 
+    /// See [`Pool::check_login`].
+    pub(crate) async fn check_logins(&self) -> Result<(), ConnectionError> {
+        self.pool.check_login().await?;
+        self.for_records.check_login().await
+    }
+
     /// Commits a prepared transaction. False if it does not exist.
     pub(crate) async fn commit(
         &self,
@@ -200,7 +206,7 @@ impl Server {
     /// Spares the commits that it sees waiting for a synchronous standby, because a kill would show them to readers before they are
     /// replicated. Votes and acknowledgements do not rely on this: they wait for the standby themselves.
     pub(crate) async fn fence(&self, process: &str) -> Result<usize, ResourceError> {
-        let all = self.sessions_named(&format!("{}{process}", self.names.applications()));
+        let all = self.sessions_named(&self.names.application_of(process));
         Self::terminate(
             &self.for_heartbeats,
             &format!("{all} and wait_event is distinct from 'SyncRep'"),

@@ -143,6 +143,12 @@ impl Database {
         self.operations.is_exhausted()
     }
 
+    /// Runs [`Pool::check_login`] on all pools that transactions need.
+    pub(crate) async fn check_logins(&self) -> Result<(), ConnectionError> {
+        self.finishing.check_login().await?;
+        self.operations.check_login().await
+    }
+
     pub(crate) fn close_idle_connections(&self) {
         for pool in [&self.operations, &self.finishing, &self.holds] {
             pool.clear();

@@ -10,7 +10,7 @@ use mysql_async::Conn;
 use mysql_async::prelude::Queryable as _;
 use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout_at};
-use unanimo_participant::database::IdleConnections;
+use unanimo_participant::database::{IdleConnections, LoginWatch};
 
 use super::checked::CheckedConnection;
 use super::connection::{ConnectionError, Target};
@@ -25,6 +25,7 @@ pub(crate) struct Pool {
     pub(crate) names: Names,
     /// The statement that sets the session variables of each new connection.
     pub(crate) settings: String,
+    logins: LoginWatch,
     permits: Arc<Semaphore>,
     idle: Arc<IdleConnections<IdleConnection>>,
 }
@@ -58,6 +59,7 @@ impl Pool {
             target,
             names,
             settings,
+            logins: LoginWatch::default(),
             permits: Arc::new(Semaphore::new(size)),
             idle: Arc::default(),
         }
@@ -88,7 +90,7 @@ impl Pool {
             Some((idle, _)) => idle.connection,
             None => {
                 // Boxed, because the future of a login is large, and every statement would copy it.
-                Box::pin(self.target.connect_named(&self.names, &self.settings)).await?
+                Box::pin(self.logins.record(self.connect())).await?
             }
         };
         Ok(Lease {
@@ -100,6 +102,15 @@ impl Pool {
             idle: Arc::clone(&self.idle),
             permit: Arc::new(permit),
         })
+    }
+
+    async fn connect(&self) -> Result<Conn, ConnectionError> {
+        self.target.connect_named(&self.names, &self.settings).await
+    }
+
+    /// Fails if the pool has no connection, and cannot log in.
+    pub(crate) async fn check_login(&self) -> Result<(), ConnectionError> {
+        self.logins.check(&self.idle, self.connect()).await
     }
 
     /// Closes the idle connections.

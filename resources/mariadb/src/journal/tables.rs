@@ -92,6 +92,17 @@ pub(super) fn processes(names: &Names) -> String {
     )
 }
 
+/// Reads the other processes that have a recent heartbeat. Omits those whose connection the server hides from this user.
+pub(crate) fn live_peers(names: &Names) -> String {
+    format!(
+        "select session from unanimo_processes join information_schema.processlist on id = {} \
+         where {} and session not like '{}/%' and time_ms < {LIVENESS_TIMEOUT_MS}; commit",
+        holder(names, "session"),
+        of_participant(names),
+        names.incarnation
+    )
+}
+
 /// The connection that holds a lock of this participant; null if the lock is free.
 fn holder(names: &Names, lock: &str) -> String {
     format!("is_used_lock(concat('{}', {lock}))", names.processes())

@@ -8,6 +8,7 @@ use mysql_async::{Params, Row};
 use tokio::time::{Instant, sleep, timeout};
 use unanimo_core::table::{ClusterIdentity, Witness};
 use unanimo_core::{BUSY, Generation, Position, RequestHash};
+use unanimo_participant::database::admit_heartbeat;
 use unanimo_participant::shared_journal::{
     CLOSED, JournalFuture, Lookup, Promise, SharedJournal, SharedState, UNREGISTERED,
 };
@@ -52,6 +53,7 @@ pub(super) struct ReservationJournal {
 impl SharedJournal for ReservationJournal {
     fn heartbeat<'a>(&'a self, address: &'a str) -> JournalFuture<'a, SharedState> {
         Box::pin(async move {
+            admit_heartbeat(self.database.check_logins().await, self.has_live_peer()).await?;
             let shared_state = self.database.journal().read_shared_state(
                 self.database.target(),
                 self.database.names(),
@@ -167,6 +169,12 @@ impl ReservationJournal {
         Self {
             database: Arc::clone(database),
         }
+    }
+
+    /// Whether another process has sent a heartbeat recently.
+    async fn has_live_peer(&self) -> Result<bool, ResourceError> {
+        let peers = tables::live_peers(self.database.names());
+        Ok(!self.database.execute::<Row>(&peers).await?.is_empty())
     }
 
     /// Records that this process has lost its liveness lock. Also closes idle connections, because after a failover the address may lead

@@ -12,6 +12,7 @@ mod hold_processes;
 mod holds;
 mod interactive;
 mod journal;
+mod lockout;
 mod processes;
 mod reservations;
 mod reserving_processes;

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout, timeout_at};
-use unanimo_participant::database::IdleConnections;
+use unanimo_participant::database::{IdleConnections, LoginWatch};
 
 use super::driver::{BoxError, Driver};
 use super::target::{ConnectionError, Target};
@@ -32,6 +32,7 @@ pub(crate) struct Pool<D: Driver> {
     waits_for_standbys: bool,
     /// The total number of connections opened, including closed ones.
     opened: AtomicUsize,
+    logins: LoginWatch,
     permits: Arc<Semaphore>,
     idle: Arc<IdleConnections<IdleConnection<D::Connection>>>,
 }
@@ -81,6 +82,7 @@ impl<D: Driver> Pool<D> {
             size,
             waits_for_standbys: true,
             opened: AtomicUsize::new(0),
+            logins: LoginWatch::default(),
             permits: Arc::new(Semaphore::new(size)),
             idle: Arc::default(),
         }
@@ -111,6 +113,7 @@ impl<D: Driver> Pool<D> {
             size,
             waits_for_standbys: true,
             opened: AtomicUsize::new(0),
+            logins: LoginWatch::default(),
             permits: Arc::new(Semaphore::new(size)),
             idle: Arc::default(),
         }
@@ -131,6 +134,13 @@ impl<D: Driver> Pool<D> {
     pub(crate) fn is_exhausted_without_waiters(&self) -> bool {
         // The pool, each lease and each waiting call own one handle of the semaphore.
         Arc::strong_count(&self.permits) == 1 + self.size
+    }
+
+    /// Fails if the pool has no connection, and cannot log in.
+    pub(crate) async fn check_login(&self) -> Result<(), ConnectionError> {
+        self.logins
+            .check(&self.idle, self.target.connect(&*self.driver))
+            .await
     }
 
     /// Waits until fewer than `size` connections are in use, and returns an idle one or opens one.
@@ -192,7 +202,7 @@ impl<D: Driver> Pool<D> {
     /// outlives its connection, so retries after timeouts would use up the server's connections. A new primary has no such sessions, so a
     /// failover is not delayed.
     async fn connect(&self) -> Result<D::Connection, ConnectionError> {
-        let mut connection = self.target.connect(&*self.driver).await?;
+        let mut connection = self.logins.record(self.target.connect(&*self.driver)).await?;
         let may_exceed_size = self.opened.fetch_add(1, Ordering::Relaxed) >= self.size;
         // Skips the check behind a pooler, where replacing a connection is routine: even successful operations discard connections.
         if may_exceed_size && self.waits_for_standbys && !self.is_pooled() {

@@ -6,7 +6,8 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use tokio::time::{timeout, timeout_at};
 use unanimo_core::{BUSY, Vote};
-use unanimo_participant::database::{EarlierRuns, HoldExpiry, abort_interrupted, sweep};
+use unanimo_participant::database::{EarlierRuns, HoldExpiry, abort_interrupted, admit_heartbeat, sweep};
+use unanimo_participant::shared_journal::SharedState;
 use unanimo_participant::{Durable, LockHolder, Preparation, ResourceError, TransactionId};
 
 use super::journal_client::JournalClient;
@@ -125,6 +126,16 @@ impl<D: Driver> Database<D> {
     /// See [`StartCheck::start_reserving`].
     pub(crate) async fn start_reserving(&self) -> Result<(), ResourceError> {
         self.start.start_reserving(self.sessions.decision_pool()).await
+    }
+
+    /// Sends a heartbeat, unless this process is locked out, and returns the state that all processes share.
+    pub(crate) async fn send_heartbeat(
+        &self,
+        address: &str,
+        kind: PromiseKind,
+    ) -> Result<SharedState, ResourceError> {
+        admit_heartbeat(self.sessions.check_logins().await, self.journal.has_live_peer()).await?;
+        self.journal.read_shared_state(address, kind).await
     }
 
     /// Creates the table of holds if it is missing, and counts their connections towards the server's limits.

@@ -181,7 +181,7 @@ impl<D: Driver> JournalClient<D> {
     }
 
     /// Stores a heartbeat, fences silent processes, and begins a new generation if the server has restarted or the tables are a copy.
-    pub(crate) async fn read_shared_state(
+    pub(super) async fn read_shared_state(
         &self,
         address: &str,
         kind: PromiseKind,
@@ -231,6 +231,15 @@ impl<D: Driver> JournalClient<D> {
                 addresses,
             });
         }
+    }
+
+    /// Whether another process has sent a heartbeat recently.
+    pub(super) async fn has_live_peer(&self) -> Result<bool, ResourceError> {
+        let peers = self
+            .server
+            .rows(&tables::select_live_peers(&self.server.names))
+            .await?;
+        Ok(!peers.is_empty())
     }
 
     /// Kills the sessions of a silent process. Deletes its row last, so that another process can repeat an interrupted call, and also after

@@ -28,10 +28,7 @@ impl<D: Driver> SharedJournal for PreparedJournal<D> {
     fn heartbeat<'a>(&'a self, address: &'a str) -> JournalFuture<'a, SharedState> {
         Box::pin(async move {
             self.0.start_preparing().await?;
-            self.0
-                .journal()
-                .read_shared_state(address, PromiseKind::Prepared)
-                .await
+            self.0.send_heartbeat(address, PromiseKind::Prepared).await
         })
     }
 

@@ -17,6 +17,7 @@ use crate::checks::failover::FailoverCheck;
 use crate::connections::driver::Driver;
 use crate::connections::failure::Failure;
 use crate::connections::pool::{Lease, NoConnection, Pool};
+use crate::connections::target::ConnectionError;
 use crate::journal::early_records::EarlyRecords;
 use crate::options::PostgresOptions;
 use crate::server::{Server, TIMEOUT};
@@ -123,6 +124,13 @@ impl<D: Driver> Sessions<D> {
 
     pub(crate) fn decision_queue(&self) -> &DecisionQueue {
         &self.decision_queue
+    }
+
+    /// Runs [`Pool::check_login`] on all pools that transactions need.
+    pub(super) async fn check_logins(&self) -> Result<(), ConnectionError> {
+        self.server.check_logins().await?;
+        self.decisions.check_login().await?;
+        self.operations.check_login().await
     }
 
     /// Takes a connection for an operation. None if the pool is exhausted.

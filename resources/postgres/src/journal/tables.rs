@@ -140,6 +140,15 @@ fn from_silent(names: &Names) -> String {
     )
 }
 
+/// Selects the other processes that have a recent heartbeat.
+pub(crate) fn select_live_peers(names: &Names) -> String {
+    let (participant, process) = (literal(&names.owner()), names.incarnation);
+    format!(
+        "select process from unanimo_processes \
+         where participant = {participant} and process <> '{process}' and seen > now() - {LIVENESS_TIMEOUT}"
+    )
+}
+
 /// Begins a generation after `known`, unless another process has begun one. `known` is None before the first generation.
 pub(crate) fn begin_generation(names: &Names, known: Option<u64>) -> String {
     let (participant, own_row) = (literal(&names.owner()), own_row(names));

@@ -22,10 +22,7 @@ impl<D: Driver> SharedJournal for ReservationJournal<D> {
     fn heartbeat<'a>(&'a self, address: &'a str) -> JournalFuture<'a, SharedState> {
         Box::pin(async move {
             self.0.start_reserving().await?;
-            self.0
-                .journal()
-                .read_shared_state(address, PromiseKind::Reserved)
-                .await
+            self.0.send_heartbeat(address, PromiseKind::Reserved).await
         })
     }
 

@@ -33,6 +33,7 @@ mod hold_processes;
 mod hot_rows;
 mod interactive_processes;
 mod journal;
+mod lockout;
 mod lost_answers;
 mod pipelined_statements;
 mod pooled_processes;
