@@ -27,7 +27,8 @@ pub type JournalFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, ResourceEr
 
 /// A shared journal. With it [`ResourceManager::vote`](crate::ResourceManager::vote) is not called: [`promise`](Self::promise) takes its
 /// place. `commit` and `abort` get an empty redo for a promise. An `abort` with a non-empty redo, or with `None`, is for work that was
-/// never promised, and must not roll back anything that a process has prepared.
+/// never promised, and must not roll back anything that a process has prepared. If any process has promised or committed the
+/// transaction, `prepare` must answer [`ResourceError::elsewhere`] instead of a final No or ReadOnly.
 ///
 /// A [`Generation`] is one run of the database server. Restoring a copy of the data begins a new generation, so the cluster checks the
 /// journal's position before any promise is made in that generation (R11).
@@ -124,7 +125,7 @@ pub enum Promise {
     Yes(Witness),
     /// The transaction has changed nothing, and holds nothing.
     ReadOnly,
-    /// The promise is refused. `abort` is called to release the holds.
+    /// The promise is refused, and the work is rolled back.
     No {
         /// Why the vote is No.
         reason: String,

@@ -9,6 +9,7 @@ use tokio_util::task::TaskTracker;
 use unanimo_core::participant::{Backoff, shared_commit_witness};
 use unanimo_core::table::Witness;
 use unanimo_core::{Branch, BranchInput, BranchPhase, Finish, ParticipantId, Prepared, TransactionId, Vote};
+use unanimo_proto::transport::Clock;
 use unanimo_trace::Span;
 
 use super::dependencies::Dependencies;
@@ -30,6 +31,9 @@ const MAX_LOOKUPS: usize = 32;
 /// every answer would come too late, and the retries would keep the queue full.
 const LOOKUP_QUEUE_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// A Prepare this close to its deadline may reach its branch too late, and get a No without running its operation.
+const DEADLINE_MARGIN: Duration = Duration::from_millis(10);
+
 /// The branches of a participant whose processes share a journal.
 pub(crate) struct SharedBranches {
     branches: Arc<Branches>,
@@ -40,6 +44,7 @@ pub(crate) struct SharedBranches {
     store: Arc<Store>,
     participant: ParticipantId,
     lifecycle: Arc<Lifecycle>,
+    clock: Arc<dyn Clock>,
     tasks: TaskTracker,
     lookups: Semaphore,
 }
@@ -75,6 +80,7 @@ impl SharedBranches {
             store: Arc::clone(&dependencies.store),
             participant: dependencies.options.name.clone(),
             lifecycle: Arc::clone(&dependencies.lifecycle),
+            clock: Arc::clone(&dependencies.clock),
             tasks: dependencies.tasks.clone(),
             lookups: Semaphore::new(MAX_LOOKUPS),
         })
@@ -103,8 +109,11 @@ impl SharedBranches {
     fn needs_lookup(&self, transaction: TransactionId, input: &BranchInput) -> bool {
         let (needs_lookup_if_unknown, is_vote) = match input {
             BranchInput::Commit { .. } | BranchInput::Abort => (true, false),
-            // A Prepare with an operation needs no lookup, because running the operation locks the transaction in the database.
-            BranchInput::Prepare(request) => (request.operation.is_none(), true),
+            // A Prepare whose operation will run needs no lookup, because the operation locks the transaction in the database.
+            BranchInput::Prepare(request) => {
+                let may_be_late = request.deadline.since(self.clock.now()) < DEADLINE_MARGIN;
+                (request.operation.is_none() || may_be_late, true)
+            }
             BranchInput::Join(_)
             | BranchInput::DeadlinePassed
             | BranchInput::Resolved(_)

@@ -1,6 +1,7 @@
 //! A participant whose processes share a journal, which is in memory here.
 
 use std::collections::BTreeMap;
+use std::pin::pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -744,6 +745,34 @@ async fn a_panic_refuses_only_what_no_peer_has_promised() {
     assert_eq!(second.prepare(promised, "panic").await.unwrap().vote, Vote::Yes);
     let reason = second.no(new, "panic").await;
     assert!(reason.contains("panicked"), "{reason}");
+}
+
+#[tokio::test]
+async fn a_committed_transaction_gets_no_refusal_at_its_deadline() {
+    let (coordinator, journal) = (FakeCoordinator::start(), Journal::new());
+    let mut options = options(&coordinator);
+    options.vote_margin = Duration::from_secs(3600);
+    let participant = Participant::start(options, journal.clone()).await.unwrap();
+    eventually("registered", || participant.statistics().registered).await;
+    let peer = Peer::new(&participant);
+    tokio::time::pause();
+    // The deadline passes before the operation, or during the lookup after it.
+    for (committed, remaining) in [(transaction(2), 0), (transaction(3), 1)] {
+        let mut message = Peer::message(committed, Some("busy"));
+        message.remaining = Duration::from_secs(remaining);
+        let request = message.request_hash;
+        journal
+            .promises
+            .lock()
+            .unwrap()
+            .insert(committed, Lookup::Committed { request });
+        let (stalled, gate) = oneshot::channel();
+        *journal.lookup_gate.lock().unwrap() = Some(gate);
+        let mut voting = pin!(peer.prepare_message(&message));
+        timeout(Duration::from_secs(2), &mut voting).await.unwrap_err();
+        drop(stalled);
+        assert_eq!(voting.await.unwrap().vote, Vote::Yes);
+    }
 }
 
 #[tokio::test]

@@ -228,7 +228,12 @@ impl<D: Driver> ResourceManager for PostgresManager<D> {
         transaction: TransactionId,
         operation: Bytes,
     ) -> Result<Preparation, ResourceError> {
-        self.run(transaction, operation).await
+        let is_one_shot = !is_ticket(&operation);
+        let vote = self.run(transaction, operation).await?;
+        match is_one_shot {
+            true => self.database.unless_committed(transaction, vote).await,
+            false => Ok(vote),
+        }
     }
 
     async fn extend(

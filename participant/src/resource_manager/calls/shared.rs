@@ -1,4 +1,7 @@
 //! Calls to the journal that the processes of a participant share in the database of their service.
+//!
+//! A repeated operation may fail because of its own committed effects. So a branch votes No only after the journal has been read, however
+//! long that takes: a cluster that replaces a lost one takes a No as proof that the member has not committed.
 
 use std::time::Duration;
 
@@ -49,6 +52,17 @@ pub(crate) enum JournaledBranch {
     },
 }
 
+impl JournaledBranch {
+    /// The branch's resolution, if any process has promised or committed the transaction.
+    fn into_resolution(self) -> Option<Resolution> {
+        match self {
+            Self::Promised { promise, witness } => Some(Resolution::Promised { promise, witness }),
+            Self::Committed { request_hash } => Some(Resolution::Committed { request_hash }),
+            Self::Nothing | Self::Held { .. } | Self::Unprepared { .. } => None,
+        }
+    }
+}
+
 impl ResourceCalls {
     /// Passes the operation of a one-shot transaction to the resource manager, and records the promise. None if the participant stops.
     pub(crate) async fn prepare_and_promise(
@@ -70,9 +84,9 @@ impl ResourceCalls {
                 PrepareAttempt::Conclusive(without_holds) => return Some(without_holds),
                 PrepareAttempt::UncheckedNo { reason } => {
                     let reason = truncated(reason);
-                    let lookup = Box::pin(self.find_after_holder(shared, transaction));
-                    let known = resolution_elsewhere(shared, lookup, request.deadline);
-                    return Some(known.await?.unwrap_or(Resolution::No { reason }));
+                    let found =
+                        Box::pin(self.find_after_holder(shared, transaction, request.deadline)).await?;
+                    return Some(found.into_resolution().unwrap_or(Resolution::No { reason }));
                 }
                 PrepareAttempt::Retryable { reason } => reason,
             };
@@ -99,18 +113,9 @@ impl ResourceCalls {
         operation: &Operation,
         request: &PrepareRequest,
     ) -> Option<Option<Resolution>> {
-        let by = match self.find(shared, transaction).await? {
-            JournaledBranch::Promised { promise, witness } => {
-                return Some(Some(Resolution::Promised { promise, witness }));
-            }
-            JournaledBranch::Committed { request_hash } => {
-                return Some(Some(Resolution::Committed { request_hash }));
-            }
-            JournaledBranch::Held { by } => by,
-            JournaledBranch::Nothing | JournaledBranch::Unprepared { .. } => None,
-        };
-        let Some(address) = by else {
-            return Some(None);
+        let address = match self.find(shared, transaction).await? {
+            JournaledBranch::Held { by: Some(address) } => address,
+            found => return Some(found.into_resolution()),
         };
         // Includes the operation, because a process that has replaced the holder would vote No without it.
         let asked = BranchInput::Prepare(PrepareRequest {
@@ -235,36 +240,43 @@ impl ResourceCalls {
                 Err(reason) => Resolution::NoWithHolds { reason, redo: held },
             });
         }
-        let (hash, deadline) = (request.request_hash, request.deadline);
+        let (hash, is_one_shot) = (request.request_hash, request.operation.is_some());
         let (promise, record) = encode_promise(shared, transaction, request);
         let call = async { shared.journal.promise(transaction, hash, record).await };
-        let reason = match self.supervisor.attempt(transaction, "promise", call).await {
-            Ok(Promise::Yes(witness)) => return Some(Resolution::Promised { promise, witness }),
-            Ok(Promise::ReadOnly) => return Some(Resolution::ReadOnly),
-            Ok(Promise::No { reason }) => {
-                let reason = truncated(reason);
-                return Some(Resolution::NoWithHolds { reason, redo: held });
-            }
-            Ok(Promise::Elsewhere) => {
-                format!("{BUSY} another process of the participant is handling the transaction")
-            }
-            Err(failure) => truncated(self.supervisor.reason_if_survivable(failure)?),
+        let no = |reason| Resolution::NoWithHolds {
+            reason: truncated(reason),
+            redo: held,
         };
-        // After a failed call the promise may exist nevertheless, and another process may have voted Yes since.
-        let known = resolution_elsewhere(shared, self.find(shared, transaction), deadline).await?;
-        Some(known.unwrap_or(Resolution::NoWithHolds { reason, redo: held }))
+        let unpromised = match self.supervisor.attempt(transaction, "promise", call).await {
+            Ok(Promise::Yes(witness)) => return Some(Resolution::Promised { promise, witness }),
+            Ok(Promise::ReadOnly) if is_one_shot => Resolution::ReadOnly,
+            // A repeated Prepare does not repeat joined work.
+            Ok(Promise::ReadOnly) => return Some(Resolution::ReadOnly),
+            Ok(Promise::No { reason }) => no(reason),
+            Ok(Promise::Elsewhere) => no(format!(
+                "{BUSY} another process of the participant is handling the transaction"
+            )),
+            // The promise may exist nevertheless, and another process may have voted Yes since.
+            Err(failure) => no(self.supervisor.reason_if_survivable(failure)?),
+        };
+        let found = self.find(shared, transaction).await?;
+        Some(found.into_resolution().unwrap_or(unpromised))
     }
 
-    /// As [`find`](Self::find), but waits while another process works on the branch, because that process may be writing its promise.
+    /// As [`find`](Self::find), but waits until the deadline while another process works on the branch, because that process may be
+    /// writing its promise.
     async fn find_after_holder(
         &self,
         shared: &SharedCalls,
         transaction: TransactionId,
+        deadline: Timestamp,
     ) -> Option<JournaledBranch> {
         let mut backoff = Backoff::new(POLL_INTERVAL, MAX_POLL_BACKOFF);
         loop {
             match self.find(shared, transaction).await? {
-                JournaledBranch::Held { by: Some(_) } => self.supervisor.wait(backoff.next_delay()).await?,
+                JournaledBranch::Held { by: Some(_) } if shared.clock.now() < deadline => {
+                    self.supervisor.wait(backoff.next_delay()).await?
+                }
                 found => return Some(found),
             }
         }
@@ -359,24 +371,6 @@ impl ResourceCalls {
             .retry_until_done("sync", || Box::pin(shared.sync()))
             .await
     }
-}
-
-/// The branch's resolution according to the shared journal, if any process has promised or committed the transaction, and the journal
-/// answers before the deadline. None if the participant stops.
-async fn resolution_elsewhere(
-    shared: &SharedCalls,
-    lookup: impl Future<Output = Option<JournaledBranch>>,
-    deadline: Timestamp,
-) -> Option<Option<Resolution>> {
-    let within = deadline.since(shared.clock.now()).max(POLL_INTERVAL);
-    let Ok(found) = tokio::time::timeout(within, lookup).await else {
-        return Some(None);
-    };
-    Some(match found? {
-        JournaledBranch::Promised { promise, witness } => Some(Resolution::Promised { promise, witness }),
-        JournaledBranch::Committed { request_hash } => Some(Resolution::Committed { request_hash }),
-        JournaledBranch::Nothing | JournaledBranch::Held { .. } | JournaledBranch::Unprepared { .. } => None,
-    })
 }
 
 /// The promise for a request, and its record for the shared journal.

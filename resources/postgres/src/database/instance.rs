@@ -201,6 +201,25 @@ impl<D: Driver> Database<D> {
         refuse(refused, session, call).await
     }
 
+    /// Returns the vote, unless it is a No or ReadOnly for a transaction that another process has committed: the committed effects may be
+    /// the reason for the vote. After a Yes, the promise finds the mark.
+    pub(crate) async fn unless_committed(
+        &self,
+        transaction: TransactionId,
+        vote: Preparation,
+    ) -> Result<Preparation, ResourceError> {
+        let needs_check = match &vote {
+            Preparation::Yes { .. } => false,
+            // The participant looks the transaction up after a transient No.
+            Preparation::No { reason } => !reason.starts_with(BUSY),
+            Preparation::ReadOnly => true,
+        };
+        if needs_check && self.shares_journal() && self.server.has_mark(transaction).await? {
+            return Err(ResourceError::elsewhere());
+        }
+        Ok(vote)
+    }
+
     /// Prepares the transaction. After this the server keeps it through any crash.
     pub(crate) async fn promise(&self, transaction: TransactionId) -> Result<Preparation, ResourceError> {
         let Some(mut session) = self.branches.take_open(transaction) else {

@@ -35,6 +35,7 @@ mod interactive_processes;
 mod journal;
 mod lockout;
 mod lost_answers;
+mod lost_cluster;
 mod pipelined_statements;
 mod pooled_processes;
 mod processes;
