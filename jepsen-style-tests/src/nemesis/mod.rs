@@ -28,7 +28,8 @@ pub use fault::{Fault, InjectedFault};
 
 /// All faults, except database faults.
 pub fn all() -> Vec<Box<dyn Fault>> {
-    apply_idle_mutant(non_database_faults())
+    let faults = [process_and_network_faults(), disk::all(), messages::all()];
+    apply_idle_mutant(faults.into_iter().flatten().collect())
 }
 
 /// All faults of database servers, for runs in which a participant has one.
@@ -36,10 +37,11 @@ pub fn of_databases() -> Vec<Box<dyn Fault>> {
     apply_idle_mutant(database::all())
 }
 
-/// The faults for runs in which participants have no data folders: database faults and kills. A kill affects only
-/// the first of a participant's two processes.
+/// The faults for runs in which participants have no data folders: all but the disk faults. A fault of a process affects only the first of a
+/// participant's two processes.
 pub fn without_folders() -> Vec<Box<dyn Fault>> {
-    apply_idle_mutant(process::kills().into_iter().chain(database::all()).collect())
+    let faults = [process_and_network_faults(), messages::all(), database::all()];
+    apply_idle_mutant(faults.into_iter().flatten().collect())
 }
 
 fn apply_idle_mutant(faults: Vec<Box<dyn Fault>>) -> Vec<Box<dyn Fault>> {
@@ -49,7 +51,7 @@ fn apply_idle_mutant(faults: Vec<Box<dyn Fault>>) -> Vec<Box<dyn Fault>> {
     }
 }
 
-fn non_database_faults() -> Vec<Box<dyn Fault>> {
+fn process_and_network_faults() -> Vec<Box<dyn Fault>> {
     let mut faults = process::signals();
     faults.push(Box::new(transfer::LeaderTransfer::new()));
     faults.push(Box::new(membership::Membership::new()));
@@ -57,7 +59,5 @@ fn non_database_faults() -> Vec<Box<dyn Fault>> {
     faults.extend(clock::all());
     faults.extend(partition::all());
     faults.extend(packets::all());
-    faults.extend(disk::all());
-    faults.extend(messages::all());
     faults
 }

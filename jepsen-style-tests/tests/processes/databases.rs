@@ -18,6 +18,8 @@ use crate::SERIAL;
 const WITHOUT_FOLDERS: [&str; 3] = ["database-connections", "database-user", "database-disk-full"];
 /// The faults that both runs inject, because a shared journal handles them differently.
 const IN_BOTH: [&str; 2] = ["database-rollback", "database-kill"];
+/// Faults of one of the two processes that share a journal.
+const OF_ONE_PROCESS: [&str; 3] = ["pause-participant", "rolling-restart", "replay-messages"];
 
 /// Violations of time limits. CPU starvation may cause them.
 const TIMING_VIOLATIONS: [&str; 4] = [
@@ -54,7 +56,10 @@ async fn run_bank(
 }
 
 async fn run_once(folder: &Path, is_selected: fn(&str) -> bool, without_folders: bool) -> RunResult {
-    let mut faults = nemesis::of_databases();
+    let mut faults = match without_folders {
+        true => nemesis::without_folders(),
+        false => nemesis::of_databases(),
+    };
     faults.retain(|fault| is_selected(fault.name()));
     for fault in &faults {
         assert_eq!(
@@ -95,7 +100,9 @@ async fn run_once(folder: &Path, is_selected: fn(&str) -> bool, without_folders:
 async fn two_processes_without_folders_survive_faults_of_their_databases() {
     let _serial = SERIAL.lock().await;
     let folder = tempfile::tempdir().unwrap();
-    let is_selected = |name: &str| WITHOUT_FOLDERS.contains(&name) || IN_BOTH.contains(&name);
+    let is_selected = |name: &str| {
+        WITHOUT_FOLDERS.contains(&name) || IN_BOTH.contains(&name) || OF_ONE_PROCESS.contains(&name)
+    };
     run_bank(folder.path(), is_selected, true).await;
 }
 

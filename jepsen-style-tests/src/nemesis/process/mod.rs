@@ -10,13 +10,9 @@ mod restart;
 
 use super::Fault;
 
-pub(super) fn kills() -> Vec<Box<dyn Fault>> {
-    kill::all()
-}
-
 /// Kills, pauses and the rolling restart.
 pub(super) fn signals() -> Vec<Box<dyn Fault>> {
-    let mut faults = kills();
+    let mut faults = kill::all();
     faults.extend(pause::all());
     faults.push(Box::new(restart::RollingRestart::new()));
     faults
