@@ -5,7 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::{Members, ParticipantId};
+use crate::values::refusal::OTHER_REQUEST;
+use crate::{Members, ParticipantId, Vote};
 
 /// The state of a promise, which the participant reports in a Yes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -16,14 +17,32 @@ pub enum PromiseState {
     Committed,
 }
 
+/// What one vote shows about the member's branch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum PromiseReport {
+    State(PromiseState),
+    /// The member has no promise, or is of an earlier version.
+    Absent,
+    /// The branch belongs to another request under the id (R12).
+    OtherRequest,
+}
+
+impl PromiseReport {
+    pub(crate) fn of(vote: &Vote, state: Option<PromiseState>) -> Self {
+        match vote {
+            Vote::No { reason } if reason == OTHER_REQUEST => Self::OtherRequest,
+            Vote::Yes | Vote::ReadOnly | Vote::No { .. } => state.map_or(Self::Absent, Self::State),
+        }
+    }
+}
+
 /// The states that the voters have reported.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub struct PromiseReports(BTreeMap<ParticipantId, Option<PromiseState>>);
+pub struct PromiseReports(BTreeMap<ParticipantId, PromiseReport>);
 
 impl PromiseReports {
-    /// Adds the report of a vote. Participants of earlier versions send `None`.
-    pub(crate) fn add(&mut self, participant: ParticipantId, state: Option<PromiseState>) {
-        self.0.insert(participant, state);
+    pub(crate) fn add(&mut self, participant: ParticipantId, report: PromiseReport) {
+        self.0.insert(participant, report);
     }
 
     /// Removes the reports of these members, whose votes are requested again.
@@ -35,17 +54,25 @@ impl PromiseReports {
     pub fn prove_commit(&self) -> bool {
         self.0
             .values()
-            .any(|state| *state == Some(PromiseState::Committed))
+            .any(|report| *report == PromiseReport::State(PromiseState::Committed))
     }
 
     /// Whether the reports prove that none of `members` has committed. `inquired` are the members that have inquired about the transaction.
     pub fn exclude_commit(&self, members: &Members, inquired: &Members) -> bool {
+        // The lost cluster may have committed the other request, and a record of this one would keep that request's members in doubt.
+        if self
+            .0
+            .values()
+            .any(|report| *report == PromiseReport::OtherRequest)
+        {
+            return false;
+        }
         members.iter().all(|member| match self.0.get(member) {
-            Some(Some(state)) => *state == PromiseState::InDoubt,
+            Some(PromiseReport::State(state)) => *state == PromiseState::InDoubt,
             // A participant of an earlier version is a single process, so its inquiry proves that it has not committed.
-            Some(None) => inquired.contains(member),
-            // The member has not voted. An inquiry would prove nothing, because another of its processes may have committed.
-            None => false,
+            Some(PromiseReport::Absent) => inquired.contains(member),
+            // The member has no vote on this request. An inquiry would prove nothing: another of its processes may have committed.
+            None | Some(PromiseReport::OtherRequest) => false,
         })
     }
 }

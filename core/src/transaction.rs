@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use crate::mutants::{self, Mutant};
+use crate::promise::PromiseReport;
 use crate::table::{Command, DecisionRecord, Proposal, Witness};
 use crate::{
     AbortReason, Decision, IgnoreReason, Members, Operation, ParticipantId, PromiseReports, PromiseState,
@@ -315,11 +316,12 @@ impl Transaction {
         let TransactionPhase::Preparing { tally, .. } = &mut self.phase else {
             return self.ignore(&participant, IgnoreReason::LateVote);
         };
+        let report = PromiseReport::of(&vote, promise);
         if !tally.count(&participant, vote) {
             return self.ignore(&participant, IgnoreReason::RepeatedVote);
         }
         if let Some(reports) = &mut self.reports {
-            reports.add(participant.clone(), promise);
+            reports.add(participant.clone(), report);
         }
         if let Some(witness) = witness {
             self.witnesses.insert(participant, witness);

@@ -7,7 +7,9 @@ use crate::coordinator::{
     AbortVotingStep, ClusterClock, Freshness, InquiredRequest, Refusal, ResolveStep, WallClocks,
     abort_voting, check_decision, known_decision, resolve,
 };
+use crate::promise::PromiseReport;
 use crate::table::{ClusterIdentity, Command, Horizon, Level, Predecessors, Proposal, Setting, Settings};
+use crate::values::refusal::OTHER_REQUEST;
 use crate::{
     AbortReason, Decision, Members, ParticipantId, PromiseReports, PromiseState, Request, RequestHash,
     Timestamp, Transaction, TransactionEffect, TransactionId, TransactionInput, Vote,
@@ -58,7 +60,7 @@ fn an_abort_after_a_cluster_loss_needs_proof_that_no_member_committed() {
         };
         // Participants of earlier versions send no report.
         let mut reports = PromiseReports::default();
-        reports.add(a.clone(), None);
+        reports.add(a.clone(), PromiseReport::Absent);
         check_decision(node, &proposal, &reports, || in_doubt.clone())
     };
     let no = Decision::Abort(AbortReason::VotedNo {
@@ -230,6 +232,7 @@ fn member_reports_decide_a_lost_clusters_transaction() {
         Some((Vote::ReadOnly, None)),
         None,
     );
+    let other_request = Some((Vote::no(OTHER_REQUEST), None));
     // Columns: the votes of a, b and c; the members that have inquired; whether the decision is Commit (`None`: no decision).
     let cases = [
         ([&in_doubt, &old, &committed], "", Some(true)),
@@ -247,6 +250,9 @@ fn member_reports_decide_a_lost_clusters_transaction() {
         ([&no, &old, &in_doubt], "c", None),
         ([&no, &silent, &in_doubt], "bc", None),
         ([&silent, &in_doubt, &in_doubt], "bc", None),
+        // The client has changed the bytes of its request, which `b` may have committed.
+        ([&no, &other_request, &no], "", None),
+        ([&in_doubt, &other_request, &other_request], "a", None),
     ];
     let names = ["a", "b", "c"].map(|name| name.parse::<ParticipantId>().unwrap());
     let members = Members::from(names.clone());
