@@ -147,6 +147,19 @@ impl Branches {
         }
     }
 
+    /// Answers an input from a finished branch that is not in this registry.
+    pub(super) fn step_detached(
+        self: &Arc<Self>,
+        finished: Branch,
+        input: BranchInput,
+        requester: Requester,
+    ) {
+        match self.lifecycle.check_running() {
+            Ok(()) => self.advance(&mut Entry::new(finished, true), false, input, requester),
+            Err(refused) => requester.refuse(refused),
+        }
+    }
+
     /// Runs [`step`](Self::step) on an entry that was looked up. A new branch is refused if its id is closed or too far in the future.
     fn step_entry(self: &Arc<Self>, entry: &mut Entry, input: BranchInput, requester: Requester) {
         let transaction = entry.branch.transaction();

@@ -8,7 +8,9 @@ use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::task::TaskTracker;
 use unanimo_core::participant::{Backoff, shared_commit_witness};
 use unanimo_core::table::Witness;
-use unanimo_core::{Branch, BranchInput, BranchPhase, Finish, ParticipantId, Prepared, TransactionId, Vote};
+use unanimo_core::{
+    Branch, BranchInput, BranchPhase, Finish, ParticipantId, Prepared, RequestHash, TransactionId, Vote,
+};
 use unanimo_proto::transport::Clock;
 use unanimo_trace::Span;
 
@@ -66,6 +68,8 @@ enum AnswerSource {
     Peer(PeerAnswer),
     /// The journal has the commit, and a sync with this witness covers it.
     Journal(Witness),
+    /// The journal has the commit of this request, which determines the vote.
+    CommittedRequest(RequestHash),
 }
 
 impl SharedBranches {
@@ -173,6 +177,10 @@ impl SharedBranches {
                     let synced_at = Some(witness);
                     requester.answer_acknowledged(Acknowledgement { synced_at });
                 }
+                Ok(Some(AnswerSource::CommittedRequest(request_hash))) => {
+                    let branch = Branch::finished(transaction, Finish::Committed { request_hash });
+                    this.branches.step_detached(branch, input, requester);
+                }
                 Ok(Some(AnswerSource::LocalBranch)) => {
                     span.enter(|| this.branches.step(transaction, input, requester));
                     this.branches.note_waiter();
@@ -228,6 +236,11 @@ impl SharedBranches {
                     // The holder is this process, or has not answered. A dead holder keeps its lock until the database ends its session.
                     self.supervisor.wait(POLL_INTERVAL).await?;
                 }
+                // The local entry cannot vote: another message may evict it, or begin a branch, before this one reaches it.
+                JournaledBranch::Committed { request_hash } if matches!(input, BranchInput::Prepare(_)) => {
+                    self.forget_outdated(transaction);
+                    return Some(AnswerSource::CommittedRequest(request_hash));
+                }
                 JournaledBranch::Committed { request_hash } => {
                     if let BranchInput::Commit { request_hash: asked } = input {
                         // The committing process may have died before it synced the commit.
@@ -270,7 +283,7 @@ impl SharedBranches {
         }
     }
 
-    /// Drops an outdated promise: the database has lost it, or another process has aborted it.
+    /// Drops an outdated promise: the database has lost it, or another process has applied its decision.
     fn forget_outdated(&self, transaction: TransactionId) {
         self.replace(transaction, |known| {
             known.filter(|known| known.branch.is_finished())

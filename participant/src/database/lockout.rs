@@ -14,8 +14,20 @@ use crate::ResourceError;
 /// Watches the logins of one pool.
 #[derive(Debug, Default)]
 pub struct LoginWatch {
-    /// Set when a login begins, so that one that hangs or is cancelled counts, too. Cleared when a login succeeds.
-    is_suspect: AtomicBool,
+    /// Whether the latest login that has ended was unsuccessful.
+    has_failed: AtomicBool,
+}
+
+/// Drop guard: records the result of a login, also if the caller's timeout cancels it.
+struct LoginGuard<'a> {
+    watch: &'a LoginWatch,
+    has_failed: bool,
+}
+
+impl Drop for LoginGuard<'_> {
+    fn drop(&mut self) {
+        self.watch.has_failed.store(self.has_failed, Ordering::Relaxed);
+    }
 }
 
 impl LoginWatch {
@@ -25,13 +37,17 @@ impl LoginWatch {
     ///
     /// The error of the login.
     pub async fn record<C, E>(&self, login: impl Future<Output = Result<C, E>>) -> Result<C, E> {
-        self.is_suspect.store(true, Ordering::Relaxed);
+        let mut guard = LoginGuard {
+            watch: self,
+            has_failed: true,
+        };
         let connection = login.await?;
-        self.is_suspect.store(false, Ordering::Relaxed);
+        guard.has_failed = false;
+        drop(guard);
         Ok(connection)
     }
 
-    /// Probes with `login` if the pool has no connection, and its latest login has not succeeded. The pool and each connection in use must
+    /// Probes with `login` if the pool has no connection, and its latest login has failed. The pool and each connection in use must
     /// own one handle of `idle`.
     ///
     /// # Errors
@@ -42,7 +58,7 @@ impl LoginWatch {
         idle: &Arc<IdleConnections<I>>,
         login: impl Future<Output = Result<C, E>>,
     ) -> Result<(), E> {
-        if self.is_suspect.load(Ordering::Relaxed) && Arc::strong_count(idle) == 1 && idle.is_empty() {
+        if self.has_failed.load(Ordering::Relaxed) && Arc::strong_count(idle) == 1 && idle.is_empty() {
             self.record(login).await?;
         }
         Ok(())
@@ -67,5 +83,28 @@ pub async fn admit_heartbeat(
             error_chain(&error)
         ))),
         Err(_) | Ok(()) => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::{pending, ready};
+
+    use futures::FutureExt as _;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_login_counts_as_failed_once_it_is_cancelled() {
+        let (watch, idle) = (LoginWatch::default(), Arc::<IdleConnections<()>>::default());
+        let check = |probe: Result<(), ()>| watch.check(&idle, ready(probe));
+        let mut slow = Box::pin(watch.record(pending::<Result<(), ()>>()));
+        assert_eq!(slow.as_mut().now_or_never(), None);
+        assert_eq!(check(Err(())).await, Ok(()));
+        drop(slow);
+        assert_eq!(check(Err(())).await, Err(()));
+        // A successful probe is the last one.
+        assert_eq!(check(Ok(())).await, Ok(()));
+        assert_eq!(check(Err(())).await, Ok(()));
     }
 }

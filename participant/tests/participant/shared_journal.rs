@@ -776,6 +776,30 @@ async fn a_committed_transaction_gets_no_refusal_at_its_deadline() {
 }
 
 #[tokio::test]
+async fn a_commit_in_the_journal_outvotes_a_branch_that_begins_during_the_lookup() {
+    let (world, journal) = (World::new(), Journal::new());
+    let (participant, peer) = start(&world.coordinator, journal.clone()).await;
+    let committed = transaction(2);
+    let request = Peer::message(committed, None).request_hash;
+    journal
+        .promises
+        .lock()
+        .unwrap()
+        .insert(committed, Lookup::Committed { request });
+    let (stalled, gate) = oneshot::channel();
+    *journal.lookup_gate.lock().unwrap() = Some(gate);
+    let joining = async {
+        eventually("a lookup", || journal.lookups.load(Ordering::Relaxed) > 0).await;
+        // A database does not check for the commit before a join.
+        journal.promises.lock().unwrap().remove(&committed);
+        join(&world, &participant, committed, "read").await.unwrap();
+        drop(stalled);
+    };
+    let (voted, ()) = tokio::join!(peer.prepare_again(committed), joining);
+    assert_eq!(voted.unwrap().vote, Vote::Yes);
+}
+
+#[tokio::test]
 async fn a_long_reason_of_a_refused_promise_is_truncated() {
     let coordinator = FakeCoordinator::start();
     let journal = Journal {

@@ -214,7 +214,7 @@ impl<D: Driver> Database<D> {
             Preparation::No { reason } => !reason.starts_with(BUSY),
             Preparation::ReadOnly => true,
         };
-        if needs_check && self.shares_journal() && self.server.has_mark(transaction).await? {
+        if needs_check && self.shares_journal() && self.journal.has_mark(transaction).await? {
             return Err(ResourceError::elsewhere());
         }
         Ok(vote)

@@ -337,6 +337,12 @@ impl<D: Driver> JournalClient<D> {
         }
     }
 
+    /// [`Server::has_mark`], within the bulkhead for lookups.
+    pub(super) async fn has_mark(&self, transaction: TransactionId) -> Result<bool, ResourceError> {
+        let _permit = self.lookups.acquire().await;
+        self.server.has_mark(transaction).await
+    }
+
     /// Kills the connection of an interrupted call, because the server may still execute its promise.
     pub(super) async fn end_interrupted(&self, transaction: TransactionId) -> Result<(), ResourceError> {
         if let Some(application) = self.branches.interrupted(transaction) {
