@@ -481,15 +481,18 @@ impl CommonArguments {
         })
     }
 
-    /// Whether participants with a database run without data folders. Requires an odd seed, the `bank` workload (whose transactions call
-    /// each participant once), and no requested fault that needs the folders.
+    /// Whether participants with a database run without data folders. Requires an odd seed, and no requested fault that needs the
+    /// folders.
     fn is_without_folders(&self, workload: &str, seed: u64) -> bool {
         let fitting = nemesis::without_folders();
         let mut asked = self.nemesis.iter();
         let fits = asked.all(|asked| {
             ["all", "none"].contains(&asked.as_str()) || fitting.iter().any(|fault| fault.name() == asked)
         });
-        !self.databases.is_empty() && workload == "bank" && seed % 2 == 1 && fits
+        // MariaDB then uses reservations, which allow one call for each transaction.
+        let is_supported =
+            ["bank", "keys", "register"].contains(&workload) || !self.databases.contains(&Product::Mariadb);
+        !self.databases.is_empty() && is_supported && seed % 2 == 1 && fits
     }
 
     /// The command that repeats the plan, from any folder of the workspace.

@@ -10,11 +10,11 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use tokio::time::Instant;
 
-use super::answers::Answers;
+use super::answers::{Answers, MessageAnswer};
 use super::recorded_calls::{Message, RecordedCall, RecordedCalls, SharedCalls};
 use super::{FIRST_CALL_TIMEOUT, participants, to_coordinators, to_participants};
 use crate::cluster::{Cluster, Member};
-use crate::late::{DeliveryKind, LateAnswers};
+use crate::late::{DeliveryKind, KnownOutcome, LateAnswers};
 use crate::nemesis::{Fault, FaultEffect, HEALTHY_TIMEOUT, NemesisError};
 
 /// Recorded calls that are replayed in one round.
@@ -116,9 +116,8 @@ impl Replay {
                 envelopes.extend(to_participants::misdirect(cluster, recorded));
             }
         }
-        let mut answers = Answers::default();
-        answers.add(to_participants::send(cluster, envelopes, random).await?);
-        Ok(answers)
+        let replies = to_participants::send(cluster, envelopes, random).await?;
+        Ok(count_replies(cluster, replies).await)
     }
 
     async fn to_coordinators(
@@ -136,9 +135,8 @@ impl Replay {
             .flat_map(|recorded| to_coordinators::about(&self.call_log, recorded, watermark))
             .collect();
         envelopes.extend(to_coordinators::earlier_registrations(cluster).await);
-        let mut answers = Answers::default();
-        answers.add(to_coordinators::send(cluster, &envelopes, random).await?);
-        Ok(answers)
+        let replies = to_coordinators::send(cluster, &envelopes, random).await?;
+        Ok(count_replies(cluster, replies).await)
     }
 
     /// Sends the messages of one round. Returns the description of the fault.
@@ -178,6 +176,17 @@ impl Replay {
              replayed some to it"
         ))
     }
+}
+
+/// Reads the watermark after the replies, because a transaction may expire while its messages are in flight.
+async fn count_replies(cluster: &Cluster, mut replies: Vec<MessageAnswer>) -> Answers {
+    let watermark = to_coordinators::watermark(cluster).await;
+    for reply in &mut replies {
+        reply.about.forgotten |= reply.about.ended != KnownOutcome::Open && reply.transaction < watermark;
+    }
+    let mut answers = Answers::default();
+    answers.add(replies);
+    answers
 }
 
 impl Fault for Replay {
