@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tonic::transport::Channel;
-use unanimo_core::{BranchInput, ClusterId, ParticipantId, TransactionId};
+use unanimo_core::{BranchInput, ClusterId, ParticipantId, TransactionId, Vote};
 use unanimo_proto::transport::{Clock, Connector, MAX_MESSAGE_BYTES};
 use unanimo_proto::v1::participant_client::ParticipantClient;
 use unanimo_proto::{
@@ -106,7 +106,10 @@ impl Peers {
         };
         match answered {
             Ok(Ok(answer)) => match answer.reply {
-                ParticipantReply::Voted(vote) => Some(PeerAnswer::Voted(vote)),
+                ParticipantReply::Voted(vote) => Some(PeerAnswer::Voted(PrepareVote {
+                    holder: (vote.vote == Vote::Yes).then(|| address.to_owned()),
+                    ..vote
+                })),
                 ParticipantReply::Aborted => Some(PeerAnswer::Acknowledged),
                 ParticipantReply::Committed { .. } => None,
             },

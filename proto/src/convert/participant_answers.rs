@@ -53,12 +53,12 @@ type AnswerResult = Result<ParticipantAnswer, Status>;
 pub(crate) fn answers_to_wire(answers: Vec<NumberedMessage<AnswerResult>>) -> v1::ParticipantAnswers {
     let mut last = None;
     let write = |(number, answered): NumberedMessage<AnswerResult>| {
-        let promise = match &answered {
+        let (promise, holder) = match &answered {
             Ok(ParticipantAnswer {
                 reply: ParticipantReply::Voted(vote),
                 ..
-            }) => vote.promise,
-            Ok(_) | Err(_) => None,
+            }) => (vote.promise, vote.holder.clone()),
+            Ok(_) | Err(_) => (None, None),
         };
         let (sender, answer) = match answered {
             Ok(answer) => write(&mut last, answer),
@@ -69,6 +69,7 @@ pub(crate) fn answers_to_wire(answers: Vec<NumberedMessage<AnswerResult>>) -> v1
             sender,
             answer: Some(answer),
             promise: promise_to_wire(promise),
+            holder,
         }
     };
     v1::ParticipantAnswers {
@@ -123,7 +124,7 @@ fn write(last: &mut Option<Sender>, answer: ParticipantAnswer) -> (Option<wire::
 
 fn read(last: &mut Option<Sender>, answer: v1::ParticipantAnswer) -> AnswerResult {
     let missing = |field| malformed_answer(MalformedMessage::Missing { field });
-    let promise = promise_from_wire(answer.promise());
+    let (promise, holder) = (promise_from_wire(answer.promise()), answer.holder);
     if let Some(sender) = answer.sender {
         *last = None;
         *last = Some(sender.try_into().map_err(malformed_answer)?);
@@ -139,6 +140,7 @@ fn read(last: &mut Option<Sender>, answer: v1::ParticipantAnswer) -> AnswerResul
     };
     let voted = |vote, witness, promise| {
         ParticipantReply::Voted(PrepareVote {
+            holder: holder.filter(|_| vote == Vote::Yes),
             vote,
             witness,
             promise,
@@ -184,6 +186,7 @@ impl ParticipantAnswer {
             vote,
             witness,
             promise,
+            holder: None,
         });
         let sender = (reply.cluster, reply.participant, reply.transaction);
         Self::of(sender, transaction, voted)

@@ -83,6 +83,8 @@ pub struct PrepareVote {
     pub witness: Option<Witness>,
     /// For a Yes: the state of the promise. Participants of earlier versions leave it out.
     pub promise: Option<PromiseState>,
+    /// For a relayed Yes: the address of the participant's process that has voted. Only a stream carries it.
+    pub holder: Option<String>,
 }
 
 impl PrepareVote {

@@ -128,10 +128,12 @@ fn answer() -> impl Strategy<Value = ParticipantAnswer> {
         witness,
         promise(),
         ".{0,20}",
+        proptest::option::of(".{0,20}"),
     )
-        .prop_map(move |(participant, kind, witness, promise, reason)| {
+        .prop_map(move |(participant, kind, witness, promise, reason, holder)| {
             let voted = |vote, witness, promise| {
                 ParticipantReply::Voted(PrepareVote {
+                    holder: holder.filter(|_| vote == Vote::Yes),
                     vote,
                     witness,
                     promise,
@@ -465,7 +467,7 @@ proptest! {
         prop_assert_eq!(&PrepareMessage::try_from(message.to_wire(&cluster)).unwrap(), &message);
         let votes = [(Vote::Yes, Some(witness), promise), (Vote::ReadOnly, None, None), (Vote::No { reason }, None, None)];
         for (vote, witness, promise) in votes {
-            let vote = PrepareVote { vote, witness, promise };
+            let vote = PrepareVote { vote, witness, promise, holder: None };
             let wire = vote.to_wire(&cluster, &message.participant, transaction);
             let answer = ParticipantAnswer {
                 cluster: cluster.clone(),

@@ -17,6 +17,7 @@ use unanimo_proto::{
 };
 use unanimo_trace::Span;
 
+use super::affinity::Affinities;
 use super::connection::ParticipantConnection;
 use super::delivery_window::DeliveryWindows;
 use super::failing_address::{self, FailingAddress};
@@ -41,6 +42,7 @@ pub(crate) struct Participants {
     /// Connections reconnect after errors. A connection is replaced when a call times out, another service answers, or the participant
     /// registers another address.
     connections: Mutex<Connections>,
+    affinities: Affinities,
     health: HealthRegistry,
     pub(crate) windows: DeliveryWindows,
     /// Tells whether the load exceeds `limits.completing`. If so, failed deliveries are left to the sweep, which redelivers from the table.
@@ -61,6 +63,7 @@ impl Participants {
             replica,
             connector,
             connections: Mutex::default(),
+            affinities: Affinities::default(),
             health: HealthRegistry::default(),
             windows: DeliveryWindows::default(),
             transaction_usage,
@@ -150,7 +153,7 @@ impl Participants {
         let span = messages.call_span(participant, call);
         let request = || self.wrap_message(messages.build(participant, call), &span);
         let answer = connection.call(request).await;
-        self.read_reply(participant, &connection, call, answer)
+        self.read_reply(participant, messages.transaction, &connection, call, answer)
             .inspect_err(|error| span.fail(error.code().description()))
     }
 
@@ -162,12 +165,14 @@ impl Participants {
     pub(super) fn read_reply(
         &self,
         participant: &ParticipantId,
+        transaction: TransactionId,
         connection: &Arc<ParticipantConnection>,
         call: &MemberCall,
         answer: Result<ParticipantAnswer, Status>,
     ) -> Result<TransactionInput, Status> {
         let input = self
             .check_sender(participant, connection, call.reply(), answer)
+            .inspect(|reply| self.update_affinity(participant, transaction, reply))
             .and_then(|reply| self.input(participant.clone(), call, reply))
             .map_err(|error| match failover::is_out_of_service(&error) {
                 true => self.fail_over(participant, connection, error),
@@ -175,6 +180,23 @@ impl Participants {
             });
         connection.note_health(call.reply(), &input);
         input
+    }
+
+    fn update_affinity(
+        &self,
+        participant: &ParticipantId,
+        transaction: TransactionId,
+        reply: &ParticipantReply,
+    ) {
+        match reply {
+            ParticipantReply::Voted(PrepareVote {
+                holder: Some(holder), ..
+            }) => self.affinities.insert(transaction, participant, holder.clone()),
+            ParticipantReply::Voted(_) => {}
+            ParticipantReply::Committed { .. } | ParticipantReply::Aborted => {
+                self.affinities.remove(transaction, participant)
+            }
+        }
     }
 
     fn input(
@@ -189,6 +211,7 @@ impl Participants {
                     vote,
                     witness,
                     promise,
+                    ..
                 } = voted;
                 self.check_generation(&participant, witness)?;
                 let (vote, witness) = match vote {
@@ -292,9 +315,10 @@ impl Participants {
         let registration = self.replica.registration(participant).map_err(storage_failed)?;
         let mut connections = self.connections();
         let known = connections.get(participant).map_or(&[][..], Vec::as_slice);
+        let holder = || self.affinities.get(transaction, participant);
         let address = registration
             .as_deref()
-            .and_then(|registration| failover::choose(&registration.addresses, transaction, known))
+            .and_then(|registration| failover::choose(&registration.addresses, transaction, holder, known))
             .ok_or_else(|| Status::unavailable(format!("participant {participant} is not registered")))?;
         let mut same = known.iter().filter(|connection| connection.address() == address);
         let renewals = self.connector.renewals();

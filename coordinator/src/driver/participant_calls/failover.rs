@@ -2,7 +2,7 @@
 //!
 //! All calls of a transaction go to the same process, so that a retry reaches the process that works on the transaction. If that process is
 //! out of service, its calls go to the next address without a backoff. The failing address is probed; until it answers, it gets calls
-//! only if all addresses are failing.
+//! only if all addresses are failing. A relayed vote moves the transaction to [its holder](super::affinity).
 
 use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
@@ -20,6 +20,7 @@ use super::health::Failure;
 pub(super) fn choose<'a>(
     addresses: &'a Addresses,
     transaction: TransactionId,
+    holder: impl FnOnce() -> Option<String>,
     connections: &[Arc<ParticipantConnection>],
 ) -> Option<&'a str> {
     match addresses {
@@ -28,23 +29,28 @@ pub(super) fn choose<'a>(
         Addresses::Shared(addresses) => {
             let failing = connections.iter().filter(|connection| connection.is_failing());
             let failing: Vec<&str> = failing.map(|connection| connection.address()).collect();
-            preferred_address(addresses, transaction, &failing)
+            preferred_address(addresses, transaction, holder().as_deref(), &failing)
         }
     }
 }
 
-/// Rendezvous hashing: when a process starts or stops, only its own transactions change their address. A failing address is the last
-/// resort.
+/// Rendezvous hashing: when a process starts or stops, only its own transactions change their address. The holder takes precedence, and a
+/// failing address is the last resort.
 fn preferred_address<'a>(
     addresses: &'a BTreeSet<String>,
     transaction: TransactionId,
+    holder: Option<&str>,
     failing: &[&str],
 ) -> Option<&'a str> {
     let addresses = addresses.iter().map(String::as_str);
     addresses.max_by_key(|address| {
         let mut hasher = DefaultHasher::new();
         (transaction, address).hash(&mut hasher);
-        (!failing.contains(address), hasher.finish())
+        (
+            !failing.contains(address),
+            holder == Some(*address),
+            hasher.finish(),
+        )
     })
 }
 
@@ -88,21 +94,33 @@ mod tests {
         two.remove("b:1");
         let mut shares: BTreeMap<&str, usize> = BTreeMap::new();
         for transaction in transactions() {
-            let chosen = preferred_address(&three, transaction, &[]).unwrap();
+            let chosen = preferred_address(&three, transaction, None, &[]).unwrap();
             *shares.entry(chosen).or_default() += 1;
             let (without, failing) = (
-                preferred_address(&two, transaction, &[]).unwrap(),
-                preferred_address(&three, transaction, &["b:1"]).unwrap(),
+                preferred_address(&two, transaction, None, &[]).unwrap(),
+                preferred_address(&three, transaction, None, &["b:1"]).unwrap(),
             );
             assert_eq!(without, failing);
             assert_eq!(without == chosen, chosen != "b:1");
-            let none_answers = preferred_address(&three, transaction, &["a:1", "b:1", "c:1"]);
+            let none_answers = preferred_address(&three, transaction, None, &["a:1", "b:1", "c:1"]);
             assert_eq!(none_answers, Some(chosen));
         }
         assert!(
             shares.values().all(|share| (900..=1100).contains(share)),
             "{shares:?}"
         );
+    }
+
+    #[test]
+    fn the_holder_is_preferred_while_it_is_registered_and_answers() {
+        let addresses: BTreeSet<String> = ["a:1", "b:1"].map(str::to_owned).into();
+        for transaction in transactions() {
+            let choose =
+                |holder, failing: &[&str]| preferred_address(&addresses, transaction, holder, failing);
+            assert_eq!(choose(Some("b:1"), &[]), Some("b:1"));
+            assert_eq!(choose(Some("b:1"), &["b:1"]), Some("a:1"));
+            assert_eq!(choose(Some("c:1"), &[]), choose(None, &[]));
+        }
     }
 
     #[test]

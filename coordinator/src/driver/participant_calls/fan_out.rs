@@ -83,7 +83,14 @@ impl FanOut {
         let span = self.messages.call_span(&participant, &call);
         let message = participants.wrap_message(self.messages.build(&participant, &call), &span);
         // Adds the call to the reply set before sending it, because the reply may come before `send` returns.
-        let sent = SentCall::new(span, participant, call, permit, Arc::clone(&connection));
+        let sent = SentCall::new(
+            span,
+            self.messages.transaction,
+            participant,
+            call,
+            permit,
+            Arc::clone(&connection),
+        );
         let number = self.replies.add(sent);
         let listener = Arc::clone(&self.replies);
         match connection.send(listener, number, message, timing) {

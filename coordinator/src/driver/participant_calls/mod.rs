@@ -4,6 +4,7 @@
 //! ([`retry`]), at another address if the participant has several ([`failover`]). Deliveries of decisions have flow control per participant
 //! ([`delivery_window`]). The results of calls determine the [`health`] of a participant.
 
+mod affinity;
 mod backoff;
 mod client;
 mod connection;

@@ -6,7 +6,7 @@ use std::task::{Context, Poll, Waker};
 
 use tokio::time::Instant;
 use tonic::{Code, Status};
-use unanimo_core::{ParticipantId, TransactionInput};
+use unanimo_core::{ParticipantId, TransactionId, TransactionInput};
 use unanimo_proto::ParticipantAnswer;
 use unanimo_proto::exchange::{self, Listener, PendingCall};
 use unanimo_trace::Span;
@@ -21,6 +21,7 @@ use super::retry::FailedAttempt;
 /// A sent call that awaits its reply.
 pub(super) struct SentCall {
     span: Span,
+    transaction: TransactionId,
     participant: ParticipantId,
     call: MemberCall,
     /// The permit from the delivery window; None for a Prepare.
@@ -43,6 +44,7 @@ type CallResult = Result<TransactionInput, FailedCall>;
 impl SentCall {
     pub(super) fn new(
         span: Span,
+        transaction: TransactionId,
         participant: ParticipantId,
         call: MemberCall,
         permit: Option<Permit>,
@@ -50,6 +52,7 @@ impl SentCall {
     ) -> Self {
         Self {
             span,
+            transaction,
             participant,
             call,
             permit,
@@ -63,6 +66,7 @@ impl SentCall {
     fn reply(self, participants: &Participants, answer: Result<ParticipantAnswer, Status>) -> CallResult {
         let Self {
             span,
+            transaction,
             participant,
             call,
             permit,
@@ -72,7 +76,7 @@ impl SentCall {
         } = self;
         let failed = match answer {
             Err(error) if error.code() == Code::Unimplemented => None,
-            answer => match participants.read_reply(&participant, &connection, &call, answer) {
+            answer => match participants.read_reply(&participant, transaction, &connection, &call, answer) {
                 Ok(input) => {
                     if matches!(call, MemberCall::Prepare { .. }) {
                         connection.health().record_vote_latency(sent.elapsed());

@@ -21,7 +21,7 @@ impl Participants {
             let connection = self.connection(participant, messages.transaction)?;
             let message = self.wrap_message(messages.build(participant, call), &messages.span);
             let answer = connection.settle(message).await;
-            match self.read_reply(participant, &connection, call, answer) {
+            match self.read_reply(participant, messages.transaction, &connection, call, answer) {
                 Err(error) if can_fail_over(&error) => {}
                 settled => return settled,
             }

@@ -228,6 +228,7 @@ impl EffectRunner {
             vote,
             witness,
             promise,
+            holder: None,
         }
     }
 

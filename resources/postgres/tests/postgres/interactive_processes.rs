@@ -1,8 +1,10 @@
 //! Interactive transactions of a service with two processes: a branch stays in the process that was called first.
 
 use std::convert::Infallible;
+use std::time::Duration;
 
 use http::{Request, Response};
+use tokio::time::timeout;
 use tonic::Status;
 use tower::{Layer as _, Service as _, ServiceExt as _, service_fn};
 use unanimo_client::{Decision, InteractiveTransaction};
@@ -92,6 +94,39 @@ async fn a_branch_commits_whichever_process_receives_the_vote_request() {
         "select count(*) = 0 from pg_locks where relation = 'seats'::regclass and pid <> pg_backend_pid()";
     world.wait_until(free).await;
     one.kill();
+    other.kill();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_decision_goes_to_the_process_that_was_joined() {
+    let (world, shop) = (World::new("affinity").await, Shop::start().await);
+    let other = Process::start(&world.url, shop.without_folder("affinity", 1)).await;
+    let mut options = shop.without_folder("affinity", 2);
+    // Without inquiries this process learns only the decisions that are delivered to it.
+    options.inquiry_after = Duration::from_secs(3600);
+    let joined = Process::start(&world.url, options).await;
+    keep_alive(&world).await;
+    // A batch fails until the cluster knows both addresses, or if a stall makes the other process adopt a promise.
+    let batches = async {
+        for end in (16..).step_by(16) {
+            let in_doubt = joined.participant.statistics().in_doubt;
+            for seat in end - 16..end {
+                let transaction = shop.client().begin(TIMEOUT).await.unwrap();
+                call(&joined, &transaction, seat).await.unwrap();
+                assert_eq!(transaction.commit(TIMEOUT).await.unwrap(), Decision::Commit);
+            }
+            world
+                .wait_until(&format!("select count(*) = {end} from seats"))
+                .await;
+            if joined.participant.statistics().in_doubt == in_doubt {
+                return;
+            }
+        }
+    };
+    timeout(TIMEOUT, batches)
+        .await
+        .expect("the other process got a decision in every batch");
+    joined.kill();
     other.kill();
 }
 
