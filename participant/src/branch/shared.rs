@@ -11,6 +11,7 @@ use unanimo_core::table::Witness;
 use unanimo_core::{
     Branch, BranchInput, BranchPhase, Finish, ParticipantId, Prepared, RequestHash, TransactionId, Vote,
 };
+use unanimo_proto::PrepareVote;
 use unanimo_proto::transport::Clock;
 use unanimo_trace::Span;
 
@@ -64,8 +65,8 @@ enum Replacement {
 /// Where a message gets its answer after a read of the shared journal.
 enum AnswerSource {
     LocalBranch,
-    /// The process that works on the branch has answered.
-    Peer(PeerAnswer),
+    /// The process that works on the branch has voted.
+    Peer(PrepareVote),
     /// The journal has the commit, and a sync with this witness covers it.
     Journal(Witness),
     /// The journal has the commit of this request, which determines the vote.
@@ -159,7 +160,7 @@ impl SharedBranches {
                 asked = timeout_at(until, asking) => asked.unwrap_or(Err(Refusal::StillPending)),
             };
             match asked {
-                Ok(Some(AnswerSource::Peer(PeerAnswer::Voted(vote)))) => {
+                Ok(Some(AnswerSource::Peer(vote))) => {
                     // The voting process has released the transaction. This process caches the vote, because a new leader may repeat the
                     // Prepare here (R6).
                     if let (Vote::ReadOnly, BranchInput::Prepare(request)) = (&vote.vote, &input) {
@@ -169,9 +170,6 @@ impl SharedBranches {
                         this.branches.remember_read_only(transaction, request.deadline);
                     }
                     _ = requester.answer_vote(&vote);
-                }
-                Ok(Some(AnswerSource::Peer(PeerAnswer::Acknowledged))) => {
-                    _ = requester.answer_acknowledged(Acknowledgement::default())
                 }
                 Ok(Some(AnswerSource::Journal(witness))) => {
                     let synced_at = Some(witness);
@@ -224,14 +222,14 @@ impl SharedBranches {
                         }
                         None => None,
                     };
-                    // The local operation has to be aborted, too.
-                    let must_abort_locally =
-                        matches!(input, BranchInput::Abort) && self.is_in_flight(transaction);
-                    if must_abort_locally && (is_own || peer_answer.is_some()) {
+                    // The local branch also needs the Abort: to end its operation, or to refuse a late Prepare (R4).
+                    let can_abort_locally =
+                        peer_answer.is_some() || (is_own && self.is_in_flight(transaction));
+                    if matches!(input, BranchInput::Abort) && can_abort_locally {
                         return Some(AnswerSource::LocalBranch);
                     }
-                    if let Some(answer) = peer_answer {
-                        return Some(AnswerSource::Peer(answer));
+                    if let Some(PeerAnswer::Voted(vote)) = peer_answer {
+                        return Some(AnswerSource::Peer(vote));
                     }
                     // The holder is this process, or has not answered. A dead holder keeps its lock until the database ends its session.
                     self.supervisor.wait(POLL_INTERVAL).await?;

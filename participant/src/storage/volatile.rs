@@ -93,7 +93,7 @@ impl DiskFile for VolatileFile {
     }
 }
 
-/// A table that drops its lowest keys when it is full. Those are the bookmark, which no start reads from this table, and the oldest
+/// A table that drops its lowest keys when it is full. Those are the bookmark, which recovery never reads from this table, and the oldest
 /// transactions.
 #[derive(Default)]
 pub(crate) struct RecentEnds(Mutex<BTreeMap<Vec<u8>, Vec<u8>>>);

@@ -838,10 +838,22 @@ async fn a_process_that_has_refused_forwards_an_abort_to_the_holder() {
 }
 
 #[tokio::test]
+async fn a_process_that_has_relayed_an_abort_refuses_a_late_prepare() {
+    let (coordinator, journal) = (FakeCoordinator::start(), Journal::new());
+    let (_relaying, peer) = start(&coordinator, journal.clone()).await;
+    let (holder, _) = start(&coordinator, Journal::new()).await;
+    let aborted = transaction(2);
+    serve_holder(&holder, &journal, aborted).await;
+    peer.abort(aborted).await.unwrap();
+    journal.promises.lock().unwrap().remove(&aborted);
+    assert_eq!(peer.no(aborted, "x").await, "the transaction is aborted");
+}
+
+#[tokio::test]
 async fn a_process_that_has_replaced_the_holder_votes_on_the_operation() {
     let (coordinator, journal) = (FakeCoordinator::start(), Journal::new());
     let (_asked, peer) = start(&coordinator, journal.clone()).await;
-    // In its view the dead holder has lost the branch.
+    // The replacement's journal lists no holder.
     let (replacement, _) = start(&coordinator, Journal::new()).await;
     serve_holder(&replacement, &journal, transaction(2)).await;
     let voted = peer
