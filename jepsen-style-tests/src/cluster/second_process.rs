@@ -1,5 +1,5 @@
 //! The second processes of participants without a data folder. Each serves the same participant as the first one, on the same
-//! host, with the journal in their common database. Faults of participants affect only the first processes.
+//! host, with the journal in their common database. Process faults affect only the first processes.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -64,7 +64,7 @@ impl Cluster {
         members.try_for_each(|member| self.start_second(member))
     }
 
-    /// Restarts the second processes that have ended. Each exit is an error, because faults target only first processes.
+    /// Restarts the second processes that have ended. Each exit is an error, because process faults target only first processes.
     pub(super) fn restart_exited_second_processes(&mut self) -> Result<Vec<ClusterError>, ClusterError> {
         let mut found = Vec::new();
         for (SecondProcess(member), status) in self.second_processes.exited() {

@@ -13,7 +13,7 @@ use jepsen_style_tests::workload;
 
 use crate::SERIAL;
 
-/// The faults that only the run without data folders injects. The run with folders injects the remaining faults. Split this way, the two
+/// The database faults that only the run without data folders injects. The run with folders injects the others. Split this way, the two
 /// runs take only slightly longer than a single run with all faults.
 const WITHOUT_FOLDERS: [&str; 3] = ["database-connections", "database-user", "database-disk-full"];
 /// The faults that both runs inject, because a shared journal handles them differently.
@@ -97,7 +97,7 @@ async fn run_once(folder: &Path, is_selected: fn(&str) -> bool, without_folders:
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn two_processes_without_folders_survive_faults_of_their_databases() {
+async fn two_processes_without_folders_survive_their_own_faults_and_those_of_their_databases() {
     let _serial = SERIAL.lock().await;
     let folder = tempfile::tempdir().unwrap();
     let is_selected = |name: &str| {
