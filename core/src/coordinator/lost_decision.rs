@@ -9,7 +9,7 @@
 //! | all have promised or committed | Commit: no member has aborted |
 //! | one has committed | Commit: a No can only come from a read-only member |
 //! | one votes No, and the others that may have promised are in doubt | Abort: no member has committed |
-//! | anything else, such as a silent member, or one with another request under the id | none, until the members report more or an operator decides |
+//! | anything else, such as a silent member or another request | none, until the members report more or an operator decides |
 //!
 //! The first No does not decide: it may come from a member that only read, or that knows of an abort. So the leader [awaits all
 //! votes](crate::Transaction::await_all_votes).
