@@ -90,7 +90,7 @@ impl ResourceCalls {
                 }
                 PrepareAttempt::Retryable { reason } => reason,
             };
-            if let Some(resolution) = self.ask_holder(shared, transaction, operation, &request).await? {
+            if let Some(resolution) = self.ask_holder(shared, transaction, &request).await? {
                 return Some(resolution);
             }
             if shared.clock.now() >= request.deadline {
@@ -110,7 +110,6 @@ impl ResourceCalls {
         &self,
         shared: &SharedCalls,
         transaction: TransactionId,
-        operation: &Operation,
         request: &PrepareRequest,
     ) -> Option<Option<Resolution>> {
         let address = match self.find(shared, transaction).await? {
@@ -118,10 +117,7 @@ impl ResourceCalls {
             found => return Some(found.into_resolution()),
         };
         // Includes the operation, because a process that has replaced the holder would vote No without it.
-        let asked = BranchInput::Prepare(PrepareRequest {
-            operation: Some(operation.clone()),
-            ..request.clone()
-        });
+        let asked = BranchInput::Prepare(request.clone());
         let within = request.deadline.since(shared.clock.now()).max(POLL_INTERVAL);
         let asking = Box::pin(self.forward_to_holder(shared, &address, transaction, &asked));
         let answer = tokio::time::timeout(within, asking).await.ok().flatten();
