@@ -71,6 +71,8 @@ impl RegistryEntry {
 impl Addresses {
     /// Maximum number of processes that share one journal (R14).
     pub const LIMIT: usize = 64;
+    /// Maximum length of each address.
+    pub const MAX_BYTES: usize = 256;
 
     /// The lowest level that supports this variant. Leaders propose it only from that level on.
     pub fn level(&self) -> Level {

@@ -8,9 +8,6 @@ use unanimo_core::{Address, AddressError, ClusterId, Generation, ParticipantId, 
 use super::{MalformedMessage, participant_from_wire};
 use crate::{ErrorReason, refusal, v1};
 
-/// Maximum length of an address.
-const ADDRESS_BYTES: usize = 256;
-
 /// A `Register` that cannot be parsed. Definite: it had no effect.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
@@ -22,7 +19,7 @@ pub enum MalformedRegistration {
     #[error(transparent)]
     Address(#[from] AddressError),
     /// An address is too long.
-    #[error("field {field} has {found} bytes, the limit is {ADDRESS_BYTES}")]
+    #[error("field {field} has {found} bytes, the limit is {}", Addresses::MAX_BYTES)]
     AddressTooLong {
         /// Name of the protobuf field.
         field: &'static str,
@@ -126,7 +123,7 @@ impl TryFrom<v1::RegisterRequest> for Registering {
     type Error = MalformedMessage;
 
     fn try_from(message: v1::RegisterRequest) -> Result<Self, MalformedMessage> {
-        let (field, expected, found) = ("address", ADDRESS_BYTES, message.address.len());
+        let (field, expected, found) = ("address", Addresses::MAX_BYTES, message.address.len());
         if found == 0 {
             return Err(MalformedMessage::Missing { field });
         }
@@ -182,7 +179,7 @@ fn parse_shared(addresses: &[String]) -> Result<Addresses, MalformedRegistration
 fn parse(field: &'static str, address: &str) -> Result<Address, MalformedRegistration> {
     match address.len() {
         0 => Err(MalformedMessage::Missing { field }.into()),
-        found if found > ADDRESS_BYTES => Err(MalformedRegistration::AddressTooLong { field, found }),
+        found if found > Addresses::MAX_BYTES => Err(MalformedRegistration::AddressTooLong { field, found }),
         _ => Ok(address.parse()?),
     }
 }

@@ -6,13 +6,11 @@
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use unanimo_core::table::Addresses;
 use unanimo_core::{ParticipantId, TransactionId};
 
 /// Beyond this number of branches, those of the oldest transactions lose their affinity.
 const MAX_BRANCHES: usize = 16_384;
-
-/// The longest host name, with a port.
-const MAX_ADDRESS_BYTES: usize = 260;
 
 type Holders = BTreeMap<(TransactionId, ParticipantId), String>;
 
@@ -22,7 +20,7 @@ pub(super) struct Affinities(Mutex<Holders>);
 
 impl Affinities {
     pub(super) fn insert(&self, transaction: TransactionId, participant: &ParticipantId, holder: String) {
-        if holder.len() > MAX_ADDRESS_BYTES {
+        if holder.len() > Addresses::MAX_BYTES {
             return;
         }
         let mut holders = self.lock();

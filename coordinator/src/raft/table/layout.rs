@@ -57,8 +57,8 @@ pub(in crate::raft) const UNENDED: (&[u8], &[u8]) = (b"u", b"v");
 
 /// Maximum size of a registration with one address, an idempotency key or a revocation; their fields are bounded.
 pub(in crate::raft) const SMALL_BYTES: usize = 512;
-/// Maximum size that each shared address adds to a registration.
-const ADDRESS_BYTES: usize = 260;
+/// Maximum size that each shared address adds to a registration, with its tag and length.
+const ADDRESS_BYTES: usize = Addresses::MAX_BYTES + 4;
 /// Maximum size of a registration.
 pub(in crate::raft) const REGISTRATION_BYTES: usize = SMALL_BYTES + Addresses::LIMIT * ADDRESS_BYTES;
 /// Separates an idempotency key from the client's name. Keys are printable, so they never contain this byte.
