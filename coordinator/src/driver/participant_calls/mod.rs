@@ -1,8 +1,8 @@
 //! Calls to participants.
 //!
 //! A [`FanOut`] calls all members of a transaction in parallel, over one stream to each ([`connection`]), and retries the failed calls
-//! ([`retry`]), at another address if the participant has several ([`failover`]). Deliveries of decisions have flow control per participant
-//! ([`delivery_window`]). The results of calls determine the [`health`] of a participant.
+//! with backoff, at another address if the participant has several ([`failover`]). Deliveries of decisions have flow control per
+//! participant ([`delivery_window`]). The results of calls determine the [`health`] of a participant.
 
 mod affinity;
 mod backoff;
@@ -10,7 +10,6 @@ mod client;
 mod connection;
 mod delivery_window;
 mod describe;
-mod failed_calls;
 mod failing_address;
 mod failover;
 mod fan_out;
@@ -18,13 +17,10 @@ mod health;
 mod liveness;
 mod messages;
 mod overdue_votes;
-mod reply_set;
-mod retry;
 mod settle;
 
 pub(crate) use client::Participants;
-pub(crate) use failed_calls::FailedCalls;
-pub(crate) use fan_out::{CallOutcome, FanOut};
+pub(crate) use fan_out::{CallOutcome, FailedCalls, FanOut};
 pub(crate) use health::{Failure, HealthReport, one_line};
 pub(crate) use messages::{MemberCall, Messages};
 pub(crate) use overdue_votes::OverdueVotes;

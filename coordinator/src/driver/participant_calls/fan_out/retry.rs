@@ -8,12 +8,12 @@ use tonic::Status;
 use unanimo_core::{ParticipantId, TransactionInput};
 use unanimo_proto::{ErrorReason, describe, reason_of, retry_after};
 
-use super::backoff::call_backoff;
-use super::client::Participants;
-use super::delivery_window::Permit;
 use super::failed_calls::TransactionFailures;
-use super::failing_address::can_fail_over;
-use super::messages::{MemberCall, Messages};
+use crate::driver::participant_calls::backoff::call_backoff;
+use crate::driver::participant_calls::client::Participants;
+use crate::driver::participant_calls::delivery_window::Permit;
+use crate::driver::participant_calls::failing_address::can_fail_over;
+use crate::driver::participant_calls::messages::{MemberCall, Messages};
 use crate::metrics::{self, Alarm};
 
 pub(super) struct FailedAttempt {

@@ -11,12 +11,12 @@ use unanimo_proto::ParticipantAnswer;
 use unanimo_proto::exchange::{self, Listener, PendingCall};
 use unanimo_trace::Span;
 
-use super::client::Participants;
-use super::connection::ParticipantConnection;
-use super::delivery_window::Permit;
-use super::liveness::OpenCall;
-use super::messages::MemberCall;
 use super::retry::FailedAttempt;
+use crate::driver::participant_calls::client::Participants;
+use crate::driver::participant_calls::connection::ParticipantConnection;
+use crate::driver::participant_calls::delivery_window::Permit;
+use crate::driver::participant_calls::liveness::OpenCall;
+use crate::driver::participant_calls::messages::MemberCall;
 
 /// A sent call that awaits its reply.
 pub(super) struct SentCall {

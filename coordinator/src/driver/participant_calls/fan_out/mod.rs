@@ -3,6 +3,10 @@
 //! The first attempt of each call goes over the stream to the member, batched with the calls of other transactions. A failed call is
 //! retried individually, and the retry may be a unary call.
 
+mod failed_calls;
+mod reply_set;
+mod retry;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -13,12 +17,13 @@ use unanimo_core::{ParticipantId, TransactionEffect, TransactionInput};
 use unanimo_proto::exchange::{self, PendingCall, SendTiming};
 use unanimo_trace::Span;
 
-use super::client::Participants;
-use super::failed_calls::{FailedCalls, TransactionFailures};
-use super::failing_address::can_fail_over;
-use super::messages::{MemberCall, Messages};
-use super::reply_set::{FailedCall, ReplySet, SentCall};
-use super::retry::{FailedAttempt, Retry};
+pub(crate) use self::failed_calls::FailedCalls;
+use self::failed_calls::TransactionFailures;
+use self::reply_set::{FailedCall, ReplySet, SentCall};
+use self::retry::{FailedAttempt, Retry};
+use crate::driver::participant_calls::client::Participants;
+use crate::driver::participant_calls::failing_address::can_fail_over;
+use crate::driver::participant_calls::messages::{MemberCall, Messages};
 
 /// The calls of one transaction. Dropping this cancels them: unsent calls are never sent, and replies are discarded.
 pub(crate) struct FanOut {

@@ -7,7 +7,7 @@ use tonic::Status;
 use unanimo_core::ParticipantId;
 use unanimo_proto::reason_of;
 
-use super::health::{Failure, one_line};
+use crate::driver::participant_calls::health::{Failure, one_line};
 
 /// Failed calls to one member of a transaction.
 #[derive(Clone, Debug)]
