@@ -61,7 +61,7 @@ fn add_default_stub(code: &mut String, start: usize, method: &str) {
     );
     code.replace_range(
         end..=end,
-        "{ Err(tonic::Status::unimplemented(\"Not yet implemented\")) }",
+        &format!("{{ Err(tonic::Status::unimplemented(\"this server does not implement {method}\")) }}"),
     );
 }
 

@@ -207,7 +207,7 @@ pub fn describe(status: &Status) -> String {
     with_causes(summary, status)
 }
 
-/// The retry hint of a refusal, two seconds at most. Unanimo's own hints never exceed that, and a proxy's value is not trusted.
+/// The retry hint of a refusal, capped at two seconds because a proxy's value is not trusted.
 pub fn retry_after(status: &Status) -> Option<Duration> {
     let hint = status.get_details_retry_info()?.retry_delay?;
     Some(hint.min(MAX_RETRY_HINT))

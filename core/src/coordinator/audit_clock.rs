@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::Timestamp;
 use crate::table::{AUDIT_TRAIL_LENGTH, AuditId};
 
-/// Entries stay in order as long as the clocks of two leaders differ by at most this much.
+/// Entries stay in order as long as the clocks of two leaders differ by less than this.
 const SKEW: Duration = Duration::from_secs(60);
 
 /// Assigns timestamps to the entries of the audit trail at the leader. They are informational; no rule depends on them. Cluster time is

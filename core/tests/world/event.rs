@@ -219,7 +219,7 @@ impl Event {
                 transaction,
                 request_hash,
             } => format!(
-                "{at} → initiator {} refused: the id is another request's",
+                "{at} → initiator {} refused: request mismatch",
                 names.request(*transaction, *request_hash)
             ),
             Self::Proposed { by, command } => format!("{by} proposes {}", command_line(command, names)),

@@ -57,7 +57,7 @@ pub(crate) fn tls(opts: &Opts, url: &str, issuers: Option<&Path>) -> Result<Opti
             .with_danger_accept_invalid_certs(has("verify_ca=false"))
             .with_danger_skip_domain_validation(has("verify_identity=false"))
     });
-    // The driver recognises a wrong name by the text `NotValidForName` in the error, but rustls has reworded that error. The error still
+    // The driver recognises a wrong name by the text `NotValidForName` in the error, but rustls's message lacks that text. The message
     // quotes the expected name, so expecting the host name `NotValidForName` makes the driver skip the name check, and no other check.
     let is_any_name = chosen.skip_domain_validation() && !chosen.accept_invalid_certs();
     let chosen = chosen.with_danger_tls_hostname_override(is_any_name.then_some("NotValidForName"));
