@@ -95,12 +95,14 @@ pub type Databases = BTreeMap<BankName, Database>;
 
 /// The contents of a bank's tables.
 #[derive(Debug, Default)]
-pub(crate) struct Tables {
-    pub(crate) accounts: BTreeMap<AccountId, Cents>,
-    pub(crate) ledger: BTreeMap<TransactionId, Operation>,
+pub struct Tables {
+    /// The balances.
+    pub accounts: BTreeMap<AccountId, Cents>,
+    /// The committed operations.
+    pub ledger: BTreeMap<TransactionId, Operation>,
     pub(crate) sums: BTreeMap<TransactionId, u64>,
     /// Transactions with more than one row in the ledger.
-    pub(crate) repeated: BTreeSet<TransactionId>,
+    pub repeated: BTreeSet<TransactionId>,
 }
 
 impl Database {
@@ -166,7 +168,7 @@ impl Database {
     }
 
     /// The number of transactions that the database still has prepared (PostgreSQL) or holds reservations for (MariaDB).
-    pub(crate) async fn prepared(&self) -> Result<u64, DatabaseError> {
+    pub async fn prepared(&self) -> Result<u64, DatabaseError> {
         let count = async |from: &str| {
             let rows = self.query(&format!("select count(*) from {from}")).await?;
             let count = rows.first().map(|row| self.number(row, 0)).transpose()?;
@@ -188,7 +190,7 @@ impl Database {
     }
 
     /// Reads the accounts, the ledger and the audits.
-    pub(crate) async fn read(&self) -> Result<Tables, DatabaseError> {
+    pub async fn read(&self) -> Result<Tables, DatabaseError> {
         let mut tables = Tables::default();
         for row in &self.query("select account, balance_cents from accounts").await? {
             tables

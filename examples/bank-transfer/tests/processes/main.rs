@@ -13,4 +13,5 @@ mod monitoring;
 mod on_databases;
 mod program;
 mod repeated_kills;
+mod restored_cluster;
 mod tls_changes;
