@@ -44,7 +44,7 @@ impl ResourceError {
         Self::failed(LostPromise(source.into()))
     }
 
-    /// Another process works on the transaction, or has promised it. Only for a resource manager with a
+    /// Another process works on the transaction, or has promised, committed or closed it. Only for a resource manager with a
     /// [`SharedJournal`](crate::shared_journal::SharedJournal), in `prepare`. The failed call must hold nothing.
     #[doc(hidden)]
     pub fn elsewhere() -> Self {

@@ -27,7 +27,7 @@ pub type JournalFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, ResourceEr
 
 /// A shared journal. With it [`ResourceManager::vote`](crate::ResourceManager::vote) is not called: [`promise`](Self::promise) takes its
 /// place. `commit` and `abort` get an empty redo for a promise. An `abort` with a non-empty redo, or with `None`, is for work that was
-/// never promised, and must not roll back anything that a process has prepared. If any process has promised or committed the
+/// never promised, and must not roll back anything that a process has prepared. If any process has promised, committed or closed the
 /// transaction, `prepare` must answer [`ResourceError::elsewhere`] instead of a final No or ReadOnly.
 ///
 /// A [`Generation`] is one run of the database server. Restoring a copy of the data begins a new generation, so the cluster checks the
@@ -163,7 +163,7 @@ pub enum Lookup {
         /// Hash of the committed request.
         request: RequestHash,
     },
-    /// The transaction is closed. If it was committed, the journal has forgotten that.
+    /// The transaction is closed. If it was committed, the journal has forgotten that. Takes precedence over [`Held`](Self::Held).
     Closed {
         /// The watermark: all transactions with smaller ids are closed.
         below: TransactionId,

@@ -284,10 +284,10 @@ impl Requester {
     }
 
     /// Answers a caller that waits for a vote, and returns `Internal`. Returns any other requester unchanged.
-    pub(crate) fn answer_vote(self, answer: &PrepareVote) -> Self {
+    pub(crate) fn answer_vote(self, answer: Result<PrepareVote, Refusal>) -> Self {
         match self {
             Self::Vote(waiter) => {
-                waiter.reply(Ok(answer.clone()));
+                waiter.reply(answer);
                 Self::Internal
             }
             Self::Acknowledgement(_) | Self::Join(_) | Self::Internal => self,

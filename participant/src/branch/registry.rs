@@ -112,23 +112,35 @@ impl Branches {
         input: BranchInput,
         requester: Requester,
     ) {
+        self.step_unless(transaction, input, requester, |_, _, _| false);
+    }
+
+    /// As [`step`](Self::step), but returns the input and its requester if `defer` is true. `defer` gets the same entry and time as the
+    /// step.
+    pub(super) fn step_unless(
+        self: &Arc<Self>,
+        transaction: TransactionId,
+        input: BranchInput,
+        requester: Requester,
+        defer: impl FnOnce(&Entry, &BranchInput, Timestamp) -> bool,
+    ) -> Option<(BranchInput, Requester)> {
         let mut shard = self.shards.lock(transaction);
-        if let Err(refused) = self.lifecycle.check_running() {
-            return requester.refuse(refused);
-        }
-        let entry = match shard.entry(transaction) {
-            btree_map::Entry::Occupied(known) => known.into_mut(),
-            btree_map::Entry::Vacant(vacant) => match self.store.branch(transaction) {
-                Ok(Some(branch)) => vacant.insert(Box::new(Entry::new(branch, true))),
-                Ok(None) => vacant.insert(Box::new(Entry::new(Branch::unknown(transaction), false))),
-                Err(reason) => {
-                    self.lifecycle.stop(reason.clone());
-                    return requester.refuse(Refusal::Stopped(reason));
-                }
-            },
+        let entry = match self.load(shard.entry(transaction)) {
+            Ok(entry) => entry,
+            Err(refused) => {
+                requester.refuse(refused);
+                return None;
+            }
         };
+        let now = self.clock.now();
         let (was_read_only, deadline) = (entry.branch.is_read_only(), entry.branch.voting_deadline(&input));
-        self.step_entry(entry, input, requester);
+        let deferred = match defer(entry, &input, now) {
+            true => Some((input, requester)),
+            false => {
+                self.step_entry(entry, input, requester, now);
+                None
+            }
+        };
         let became_read_only = !was_read_only && entry.branch.is_read_only();
         // From here on a shutdown waits for the call.
         let next_call = entry
@@ -140,28 +152,52 @@ impl Branches {
         }
         drop(shard);
         if became_read_only {
-            self.remember_read_only(transaction, deadline.unwrap_or_else(|| self.clock.now()));
+            self.remember_read_only(transaction, deadline.unwrap_or(now));
         }
         if let Some((call, _running)) = next_call {
             self.call(transaction, call);
         }
+        deferred
     }
 
-    /// Answers an input from a finished branch that is not in this registry.
-    pub(super) fn step_detached(
-        self: &Arc<Self>,
-        finished: Branch,
-        input: BranchInput,
-        requester: Requester,
-    ) {
+    /// The entry in this slot of a shard. Fills a vacant slot from the branch table. Fails if the participant has stopped.
+    fn load<'a>(
+        &self,
+        slot: btree_map::Entry<'a, TransactionId, Box<Entry>>,
+    ) -> Result<&'a mut Entry, Refusal> {
+        self.lifecycle.check_running()?;
+        let vacant = match slot {
+            btree_map::Entry::Occupied(known) => return Ok(known.into_mut()),
+            btree_map::Entry::Vacant(vacant) => vacant,
+        };
+        let entry = match self.store.branch(*vacant.key()) {
+            Ok(Some(branch)) => Entry::new(branch, true),
+            Ok(None) => Entry::new(Branch::unknown(*vacant.key()), false),
+            Err(reason) => {
+                self.lifecycle.stop(reason.clone());
+                return Err(Refusal::Stopped(reason));
+            }
+        };
+        Ok(vacant.insert(Box::new(entry)))
+    }
+
+    /// Answers an input from a finished or closed branch that is not in this registry.
+    pub(super) fn step_detached(self: &Arc<Self>, branch: Branch, input: BranchInput, requester: Requester) {
+        let mut entry = Entry::new(branch, true);
         match self.lifecycle.check_running() {
-            Ok(()) => self.advance(&mut Entry::new(finished, true), false, input, requester),
+            Ok(()) => self.step_entry(&mut entry, input, requester, self.clock.now()),
             Err(refused) => requester.refuse(refused),
         }
     }
 
     /// Runs [`step`](Self::step) on an entry that was looked up. A new branch is refused if its id is closed or too far in the future.
-    fn step_entry(self: &Arc<Self>, entry: &mut Entry, input: BranchInput, requester: Requester) {
+    fn step_entry(
+        self: &Arc<Self>,
+        entry: &mut Entry,
+        input: BranchInput,
+        requester: Requester,
+        now: Timestamp,
+    ) {
         let transaction = entry.branch.transaction();
         if matches!(entry.branch.phase(), BranchPhase::Unknown) {
             let durable = || self.positions.closed_below();
@@ -180,7 +216,7 @@ impl Branches {
             }
         }
         match self.admission.admit(&self.in_flight, entry, &input, &requester) {
-            Ok(reserved) => self.advance(entry, reserved, input, requester),
+            Ok(reserved) => self.advance(entry, reserved, input, requester, now),
             Err(refused) => {
                 if matches!(refused, Refusal::Overloaded { .. }) {
                     self.counters.overloads.increment();
@@ -253,11 +289,11 @@ impl Branches {
         reserved: bool,
         input: BranchInput,
         requester: Requester,
+        now: Timestamp,
     ) {
         let transaction = entry.branch.transaction();
         let was_in_flight = reserved || entry.branch.is_in_flight();
         let (was_in_doubt, was_finished) = (entry.prepared_at(), entry.branch.is_finished());
-        let now = self.clock.now();
         match &input {
             BranchInput::Resolved(Resolution::Promised { witness, .. }) => entry.promised_at = Some(*witness),
             // The shared journal has the commit, and no record will follow.

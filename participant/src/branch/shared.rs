@@ -6,13 +6,13 @@ use std::time::Duration;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::task::TaskTracker;
-use unanimo_core::participant::{Backoff, shared_commit_witness};
+use unanimo_core::participant::{Backoff, may_contradict_peer, shared_commit_witness};
 use unanimo_core::table::Witness;
 use unanimo_core::{
-    Branch, BranchInput, BranchPhase, Finish, ParticipantId, Prepared, RequestHash, TransactionId, Vote,
+    Branch, BranchInput, BranchPhase, Finish, ParticipantId, Prepared, RequestHash, Timestamp, TransactionId,
+    Vote,
 };
 use unanimo_proto::PrepareVote;
-use unanimo_proto::transport::Clock;
 use unanimo_trace::Span;
 
 use super::dependencies::Dependencies;
@@ -25,7 +25,6 @@ use crate::resource_manager::{
     CallSupervisor, JournaledBranch, MAX_POLL_BACKOFF, POLL_INTERVAL, Release, ResourceCalls, SharedCalls,
     StuckBranches, StuckCall,
 };
-use crate::storage::Store;
 
 /// Maximum concurrent lookups for messages.
 const MAX_LOOKUPS: usize = 32;
@@ -34,9 +33,6 @@ const MAX_LOOKUPS: usize = 32;
 /// every answer would come too late, and the retries would keep the queue full.
 const LOOKUP_QUEUE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A Prepare this close to its deadline may reach its branch too late, and get a No without running its operation.
-const DEADLINE_MARGIN: Duration = Duration::from_millis(10);
-
 /// The branches of a participant whose processes share a journal.
 pub(crate) struct SharedBranches {
     branches: Arc<Branches>,
@@ -44,10 +40,8 @@ pub(crate) struct SharedBranches {
     calls: Arc<ResourceCalls>,
     supervisor: Arc<CallSupervisor>,
     stuck: Arc<StuckBranches>,
-    store: Arc<Store>,
     participant: ParticipantId,
     lifecycle: Arc<Lifecycle>,
-    clock: Arc<dyn Clock>,
     tasks: TaskTracker,
     lookups: Semaphore,
 }
@@ -69,6 +63,8 @@ enum AnswerSource {
     Peer(PrepareVote),
     /// The journal has the commit, and a sync with this witness covers it.
     Journal(Witness),
+    /// The transaction is closed, so the journal has forgotten its commit.
+    Watermark,
     /// The journal has the commit of this request, which determines the vote.
     CommittedRequest(RequestHash),
 }
@@ -82,10 +78,8 @@ impl SharedBranches {
             calls: Arc::clone(&dependencies.calls),
             supervisor: Arc::clone(&dependencies.supervisor),
             stuck: Arc::clone(&dependencies.stuck),
-            store: Arc::clone(&dependencies.store),
             participant: dependencies.options.name.clone(),
             lifecycle: Arc::clone(&dependencies.lifecycle),
-            clock: Arc::clone(&dependencies.clock),
             tasks: dependencies.tasks.clone(),
             lookups: Semaphore::new(MAX_LOOKUPS),
         })
@@ -103,45 +97,23 @@ impl SharedBranches {
         input: BranchInput,
         requester: Requester,
     ) {
-        match self.needs_lookup(transaction, &input) {
-            true => self.look_up(transaction, input, requester),
-            false => self.branches.step(transaction, input, requester),
+        let needs_lookup = |entry: &Entry, input: &BranchInput, now| self.needs_lookup(entry, input, now);
+        if let Some((input, requester)) =
+            self.branches
+                .step_unless(transaction, input, requester, needs_lookup)
+        {
+            self.look_up(transaction, input, requester);
         }
     }
 
-    /// Whether the shared journal has to be read before the input. A local tombstone says nothing about other processes, and a local
-    /// promise may be [outdated](Self::is_outdated).
-    fn needs_lookup(&self, transaction: TransactionId, input: &BranchInput) -> bool {
-        let (needs_lookup_if_unknown, is_vote) = match input {
-            BranchInput::Commit { .. } | BranchInput::Abort => (true, false),
-            // A Prepare whose operation will run needs no lookup, because the operation locks the transaction in the database.
-            BranchInput::Prepare(request) => {
-                let may_be_late = request.deadline.since(self.clock.now()) < DEADLINE_MARGIN;
-                (request.operation.is_none() || may_be_late, true)
-            }
-            BranchInput::Join(_)
-            | BranchInput::DeadlinePassed
-            | BranchInput::Resolved(_)
-            | BranchInput::Recorded
-            | BranchInput::Answered { .. }
-            | BranchInput::Applied
-            | BranchInput::TimerFired => return false,
-        };
-        self.branches.inspect(transaction, |entry| {
-            let Some(entry) = entry else {
-                return needs_lookup_if_unknown || matches!(self.store.branch(transaction), Ok(Some(_)));
-            };
-            match entry.branch.phase() {
-                BranchPhase::Unknown => needs_lookup_if_unknown,
-                // Another process may hold joined work, or have promised.
-                BranchPhase::Finished(Finish::Aborted { .. } | Finish::ReadOnly { .. }) => true,
-                BranchPhase::Finished(Finish::Committed { .. }) => !is_vote && !self.is_synced(entry),
-                BranchPhase::Joining { done: None, .. } => !is_vote,
-                BranchPhase::Prepared(_) => is_vote && self.is_outdated(entry),
-                // Another process may have promised while this process handles a duplicate Prepare.
-                phase => is_unresolved(phase) && matches!(input, BranchInput::Commit { .. }),
-            }
-        })
+    /// Whether the shared journal has to be read before a coordinator's message.
+    fn needs_lookup(&self, entry: &Entry, input: &BranchInput, now: Timestamp) -> bool {
+        let is_vote = matches!(input, BranchInput::Prepare(_));
+        match entry.branch.phase() {
+            BranchPhase::Finished(Finish::Committed { .. }) => !is_vote && !self.is_synced(entry),
+            BranchPhase::Prepared(_) => is_vote && self.is_outdated(entry),
+            _ => may_contradict_peer(&entry.branch, input, now),
+        }
     }
 
     /// Reads the shared journal, and then gives the input to the branch, or forwards the input to the process that works on the branch.
@@ -169,11 +141,15 @@ impl SharedBranches {
                         this.replace(transaction, |_| Some(Entry::new(branch, false)));
                         this.branches.remember_read_only(transaction, request.deadline);
                     }
-                    _ = requester.answer_vote(&vote);
+                    _ = requester.answer_vote(Ok(vote));
                 }
                 Ok(Some(AnswerSource::Journal(witness))) => {
                     let synced_at = Some(witness);
                     requester.answer_acknowledged(Acknowledgement { synced_at });
+                }
+                Ok(Some(AnswerSource::Watermark)) => {
+                    this.branches
+                        .step_detached(Branch::unknown(transaction), input, requester);
                 }
                 Ok(Some(AnswerSource::CommittedRequest(request_hash))) => {
                     let branch = Branch::finished(transaction, Finish::Committed { request_hash });
@@ -210,7 +186,20 @@ impl SharedBranches {
         let mut backoff = Backoff::new(POLL_INTERVAL, MAX_POLL_BACKOFF);
         loop {
             let generation = shared.generation();
-            match self.calls.find(shared, transaction).await? {
+            let found = self.calls.find(shared, transaction).await?;
+            // Another process may have closed the transaction since the last heartbeat.
+            self.branches.raise_watermark(shared.closed());
+            if found.precludes_promise() {
+                self.release_joined_work(transaction);
+            }
+            match found {
+                JournaledBranch::Held { .. } if self.answers_from_own_work(transaction, input) => {
+                    return Some(AnswerSource::LocalBranch);
+                }
+                JournaledBranch::Unreadable => {
+                    permit.take();
+                    self.supervisor.wait(POLL_INTERVAL).await?;
+                }
                 JournaledBranch::Held { by } => {
                     permit.take();
                     let is_own = by.is_none();
@@ -223,8 +212,8 @@ impl SharedBranches {
                         None => None,
                     };
                     // The local branch also needs the Abort: to end its operation, or to refuse a late Prepare (R4).
-                    let can_abort_locally =
-                        peer_answer.is_some() || (is_own && self.is_in_flight(transaction));
+                    let can_abort_locally = peer_answer.is_some()
+                        || (is_own && self.has_branch(transaction, Branch::is_in_flight));
                     if matches!(input, BranchInput::Abort) && can_abort_locally {
                         return Some(AnswerSource::LocalBranch);
                     }
@@ -260,9 +249,11 @@ impl SharedBranches {
                     self.forget_outdated(transaction);
                     return Some(AnswerSource::LocalBranch);
                 }
-                JournaledBranch::Nothing => {
-                    // Another process may have closed the transaction since the last heartbeat.
-                    self.branches.raise_watermark(shared.closed());
+                // The transaction was committed and forgotten (R7). Repeated work here would refuse the Commit as a violation.
+                JournaledBranch::Closed if matches!(input, BranchInput::Commit { .. }) => {
+                    return Some(AnswerSource::Watermark);
+                }
+                JournaledBranch::Nothing | JournaledBranch::Closed => {
                     self.forget_outdated(transaction);
                     return Some(AnswerSource::LocalBranch);
                 }
@@ -288,9 +279,26 @@ impl SharedBranches {
         });
     }
 
-    fn is_in_flight(&self, transaction: TransactionId) -> bool {
+    /// Rolls back joined work that can never be promised. Its row locks could block the decision for another process's reservation.
+    fn release_joined_work(&self, transaction: TransactionId) {
+        if self.has_branch(transaction, |branch| branch.join_deadline().is_some()) {
+            self.branches
+                .step(transaction, BranchInput::DeadlinePassed, Requester::Internal);
+        }
+    }
+
+    /// Whether this process's work determines the answer, given that no process has promised the transaction.
+    fn answers_from_own_work(&self, transaction: TransactionId, input: &BranchInput) -> bool {
+        self.has_branch(transaction, |branch| match input {
+            BranchInput::Prepare(_) => is_unresolved(branch.phase()),
+            // Other work ends soon, and its lock may hide a lost promise.
+            _ => matches!(branch.phase(), BranchPhase::Joined { .. }),
+        })
+    }
+
+    fn has_branch(&self, transaction: TransactionId, condition: impl FnOnce(&Branch) -> bool) -> bool {
         self.branches.inspect(transaction, |known| {
-            known.is_some_and(|known| known.branch.is_in_flight())
+            known.is_some_and(|known| condition(&known.branch))
         })
     }
 
@@ -351,7 +359,7 @@ impl SharedBranches {
         let open = async { self.shared.journal.open_promises().await };
         let open = self.supervisor.try_once("all", "open_promises", open).await?;
         for transaction in open.unwrap_or_default() {
-            if self.is_in_flight(transaction) {
+            if self.has_branch(transaction, Branch::is_in_flight) {
                 continue;
             }
             // Retries a failed lookup only in the next round, because the lookup may keep failing until a later promise in this list has
@@ -371,7 +379,8 @@ impl SharedBranches {
         for branch in self.stuck.list().into_iter().filter(|branch| branch.set_aside) {
             let found = self.calls.try_find(&self.shared, branch.transaction).await?;
             if let (StuckCall::Commit, Some(JournaledBranch::Committed { .. }))
-            | (StuckCall::Abort, Some(JournaledBranch::Nothing)) = (branch.call, found)
+            | (StuckCall::Abort, Some(JournaledBranch::Nothing | JournaledBranch::Closed)) =
+                (branch.call, found)
             {
                 // Ignores the error, because an operator may already have released the branch in this process.
                 let _ = self.stuck.release(branch.transaction, Release::Retry);
@@ -385,7 +394,8 @@ impl SharedBranches {
 fn is_unresolved(phase: &BranchPhase) -> bool {
     matches!(
         phase,
-        BranchPhase::Joining { done: None, .. }
+        BranchPhase::Joining { .. }
+            | BranchPhase::Joined { .. }
             | BranchPhase::Interrupted { .. }
             | BranchPhase::Preparing(_)
             | BranchPhase::Aborting { .. }

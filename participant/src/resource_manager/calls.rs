@@ -128,7 +128,7 @@ impl ResourceCalls {
                 let reason = self.oversized_redo(&redo);
                 // Boxed, like every rare path, to keep the future of each call small.
                 Box::pin(self.abort_unprepared(transaction, Some(redo))).await?;
-                Resolution::No { reason }
+                return Some(PrepareAttempt::UncheckedNo { reason });
             }
             Ok(Preparation::Yes { redo }) => Resolution::Yes { redo },
             Ok(Preparation::ReadOnly) => Resolution::ReadOnly,
@@ -361,7 +361,7 @@ impl ResourceCalls {
             }
             CallFailure::PromiseLost(mut error) => {
                 if let (StuckCall::Commit, Some(shared)) = (what, &self.shared) {
-                    let is_closed = || Some(transaction) < shared.closed();
+                    let is_closed = || shared.is_closed(transaction);
                     // The lookup updates the watermark: another process may have closed the transaction since the last heartbeat.
                     let is_known = is_closed()
                         || self

@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use unanimo_core::participant::Watermark;
 use unanimo_core::table::Witness;
 use unanimo_core::{Generation, ParticipantId, TransactionId};
 use unanimo_proto::transport::Clock;
@@ -78,6 +79,11 @@ impl SharedCalls {
     /// The watermark: transactions below it are closed, and may be forgotten.
     pub(crate) fn closed(&self) -> Option<TransactionId> {
         self.progress().closed
+    }
+
+    /// Whether this process knows that the transaction is closed.
+    pub(crate) fn is_closed(&self, transaction: TransactionId) -> bool {
+        Watermark::new(self.closed()).closes(transaction)
     }
 
     /// Notes that the transactions with ids less than `below` are closed.

@@ -31,7 +31,7 @@ pub(crate) async fn join(
 }
 
 /// The Prepare that a coordinator sends at the commit of an interactive transaction.
-fn prepare(transaction: TransactionId) -> PrepareMessage {
+pub(crate) fn prepare(transaction: TransactionId) -> PrepareMessage {
     let message = Peer::message(transaction, None);
     PrepareMessage {
         request_hash: RequestHash::of_members(&message.members),

@@ -1,5 +1,7 @@
 //! A participant whose processes share a journal, which is in memory here.
 
+mod repeated_work;
+
 use std::collections::BTreeMap;
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -15,7 +17,9 @@ use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
 use unanimo_core::table::{ClusterIdentity, Witness};
 use unanimo_core::{Generation, Position, PromiseState, RequestHash, Vote};
-use unanimo_participant::shared_journal::{JournalFuture, Lookup, Promise, SharedJournal, SharedState};
+use unanimo_participant::shared_journal::{
+    CLOSED, JournalFuture, Lookup, Promise, SharedJournal, SharedState,
+};
 use unanimo_participant::{
     Bytes, Durable, Participant, ParticipantOptions, Preparation, ResourceError, ResourceManager,
     SettleError, Settlement, StopReason, TransactionId,
@@ -50,6 +54,8 @@ struct Journal {
     open: Vec<TransactionId>,
     /// Locked to stall the operations of this process.
     operating: Arc<tokio::sync::Mutex<()>>,
+    /// Locked to stall its aborts.
+    aborting: Arc<tokio::sync::Mutex<()>>,
     /// Whether `settle` fails.
     is_read_only: Arc<AtomicBool>,
     /// Whether `abort` reports a lost promise while the transaction has a record.
@@ -89,6 +95,7 @@ impl Journal {
             unreadable: None,
             open: Vec::new(),
             operating: Arc::default(),
+            aborting: Arc::default(),
             is_read_only: Arc::default(),
             loses_aborts: false,
             has_left: Arc::default(),
@@ -157,6 +164,15 @@ impl SharedJournal for Journal {
             if let Some(reason) = self.refusal.clone() {
                 return Promise::No { reason };
             }
+            match self.promises.lock().unwrap().get(&transaction) {
+                Some(Lookup::Promised { .. } | Lookup::Committed { .. }) => return Promise::Elsewhere,
+                Some(Lookup::Closed { .. }) => {
+                    return Promise::No {
+                        reason: CLOSED.to_owned(),
+                    };
+                }
+                _ => {}
+            }
             let witness = state.witness;
             let promised = Lookup::Promised { witness, record };
             self.promises.lock().unwrap().insert(transaction, promised);
@@ -207,7 +223,7 @@ impl SharedJournal for Journal {
 
 impl ResourceManager for Journal {
     /// Answers ReadOnly to `read`, No to `no`, and Yes to any other operation. Before it checks for the promise of another process, it
-    /// answers a transient No to `busy`, and panics on `panic`.
+    /// answers a transient No to `busy` and Yes to `unchecked`, and panics on `panic`.
     async fn prepare(
         &self,
         transaction: TransactionId,
@@ -221,6 +237,7 @@ impl ResourceManager for Journal {
         }
         match self.promises.lock().unwrap().get(&transaction) {
             None | Some(Lookup::Unprepared { .. }) => {}
+            Some(_) if operation == "unchecked" => {}
             Some(_) => return Err(ResourceError::elsewhere()),
         }
         Ok(match &operation[..] {
@@ -228,7 +245,9 @@ impl ResourceManager for Journal {
             b"no" => Preparation::No {
                 reason: "refused".to_owned(),
             },
-            _ => Preparation::Yes { redo: Bytes::new() },
+            _ => Preparation::Yes {
+                redo: "unpromised".into(),
+            },
         })
     }
 
@@ -242,11 +261,16 @@ impl ResourceManager for Journal {
         }
     }
 
-    async fn abort(&self, transaction: TransactionId, _: Option<Bytes>) -> Result<(), ResourceError> {
-        match self.loses_aborts && self.promises.lock().unwrap().contains_key(&transaction) {
-            true => Err(ResourceError::promise_lost("changed by hand")),
-            false => Ok(()),
+    async fn abort(&self, transaction: TransactionId, redo: Option<Bytes>) -> Result<(), ResourceError> {
+        drop(self.aborting.lock().await);
+        let mut promises = self.promises.lock().unwrap();
+        if self.loses_aborts && promises.contains_key(&transaction) {
+            return Err(ResourceError::promise_lost("changed by hand"));
         }
+        if redo.is_some_and(|redo| redo.is_empty()) {
+            promises.remove(&transaction);
+        }
+        Ok(())
     }
 
     async fn settle(&self, transaction: TransactionId, settlement: Settlement) -> Result<(), ResourceError> {
@@ -282,6 +306,7 @@ async fn start(coordinator: &FakeCoordinator, journal: Journal) -> (Participant,
     options.retry_pause_max = Duration::from_secs(3600);
     options.inquiry_after = Duration::from_secs(3600);
     options.acknowledge_within = Duration::from_secs(60);
+    options.vote_margin = Duration::from_secs(60);
     let participant = Participant::start(options, journal).await.unwrap();
     eventually("registered", || participant.statistics().registered).await;
     let peer = Peer::new(&participant);

@@ -27,6 +27,7 @@ use crate::database::{Database, PreparedJournal};
 use crate::limits::ProcessDemand;
 use crate::names::{Incarnation, Names};
 use crate::options::PostgresOptions;
+use crate::promise_kind::PromiseKind;
 use crate::reservation::{Reservation, Reservations};
 use crate::row_key::RowKey;
 use crate::server::Server;
@@ -231,7 +232,11 @@ impl<D: Driver> ResourceManager for PostgresManager<D> {
         let is_one_shot = !is_ticket(&operation);
         let vote = self.run(transaction, operation).await?;
         match is_one_shot {
-            true => self.database.unless_committed(transaction, vote).await,
+            true => {
+                self.database
+                    .unless_repeated(PromiseKind::Prepared, transaction, vote)
+                    .await
+            }
             false => Ok(vote),
         }
     }

@@ -133,7 +133,7 @@ impl EffectRunner {
                 BranchEffect::Vote(vote) => requester = self.answer_votes(entry, vote, requester),
                 BranchEffect::Answer(vote) => {
                     self.counters.duplicates.increment();
-                    requester = requester.answer_vote(&self.answer(entry, vote));
+                    requester = requester.answer_vote(self.answer(entry, vote));
                 }
                 BranchEffect::Acknowledge => {
                     let acknowledgement = Acknowledgement {
@@ -209,12 +209,20 @@ impl EffectRunner {
         }
         let answer = self.answer(entry, vote);
         for waiter in entry.votes.drain(..) {
-            waiter.reply(Ok(answer.clone()));
+            waiter.reply(answer.clone());
         }
-        requester.answer_vote(&answer)
+        requester.answer_vote(answer)
     }
 
-    fn answer(&self, entry: &Entry, vote: Vote) -> PrepareVote {
+    fn answer(&self, entry: &Entry, vote: Vote) -> Result<PrepareVote, Refusal> {
+        // Another process may have committed a closed transaction, and the shared journal may have forgotten that (R7).
+        if vote != Vote::Yes
+            && let Some(shared) = self.calls.shared()
+            && shared.is_closed(entry.branch.transaction())
+        {
+            self.counters.expired.increment();
+            return Err(Refusal::Expired);
+        }
         let start = self.positions.start();
         let promised_at = entry.promised_at.unwrap_or(start);
         let start = Witness {
@@ -224,12 +232,12 @@ impl EffectRunner {
         let witness = vote_witness(&vote, Some(promised_at.position), start);
         // After a No, any promise of the branch belongs to another request (R12).
         let promise = entry.branch.promise_state().filter(|_| vote == Vote::Yes);
-        PrepareVote {
+        Ok(PrepareVote {
             vote,
             witness,
             promise,
             holder: None,
-        }
+        })
     }
 
     fn raise_alarm(&self, transaction: TransactionId, violation: &Violation) {

@@ -1,7 +1,7 @@
 //! Calls to the journal that the processes of a participant share in the database of their service.
 //!
-//! A repeated operation may fail because of its own committed effects. So a branch votes No only after the journal has been read, however
-//! long that takes: a cluster that replaces a lost one takes a No as proof that the member has not committed.
+//! A repeated operation may fail because of its own committed effects. So a branch votes No or ReadOnly only after the journal has been
+//! read, however long that takes: a cluster that replaces a lost one takes these votes as proof that the member has not committed.
 
 use std::time::Duration;
 
@@ -21,7 +21,7 @@ use crate::peers::PeerAnswer;
 use crate::resource_error::OtherHolder;
 use crate::resource_manager::shared_calls::{LOCKED, SharedCalls};
 use crate::resource_manager::supervisor::truncated;
-use crate::shared_journal::{Lookup, Promise, SharedState};
+use crate::shared_journal::{CLOSED, Lookup, Promise, SharedState};
 
 /// Poll interval while another process works on a transaction.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -35,6 +35,10 @@ const HOLDER_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// The state of a transaction in the shared journal.
 pub(crate) enum JournaledBranch {
     Nothing,
+    /// The transaction is closed. If it was committed, the journal has forgotten that.
+    Closed,
+    /// A newer software version has promised the transaction, and has to finish it.
+    Unreadable,
     Held {
         by: Option<String>,
     },
@@ -53,12 +57,23 @@ pub(crate) enum JournaledBranch {
 }
 
 impl JournaledBranch {
-    /// The branch's resolution, if any process has promised or committed the transaction.
+    /// Whether the journal would refuse a new promise.
+    pub(crate) fn precludes_promise(&self) -> bool {
+        match self {
+            Self::Promised { .. } | Self::Unreadable | Self::Committed { .. } | Self::Closed => true,
+            Self::Nothing | Self::Held { .. } | Self::Unprepared { .. } => false,
+        }
+    }
+
+    /// The branch's resolution, if any process has promised, committed or closed the transaction.
     fn into_resolution(self) -> Option<Resolution> {
         match self {
             Self::Promised { promise, witness } => Some(Resolution::Promised { promise, witness }),
             Self::Committed { request_hash } => Some(Resolution::Committed { request_hash }),
-            Self::Nothing | Self::Held { .. } | Self::Unprepared { .. } => None,
+            Self::Closed => Some(Resolution::No {
+                reason: CLOSED.to_owned(),
+            }),
+            Self::Nothing | Self::Unreadable | Self::Held { .. } | Self::Unprepared { .. } => None,
         }
     }
 }
@@ -76,6 +91,7 @@ impl ResourceCalls {
         shared
             .journal
             .announce(transaction, request.request_hash, &record);
+        let mut backoff = Backoff::new(POLL_INTERVAL, MAX_POLL_BACKOFF);
         loop {
             let reason = match self.try_prepare(transaction, operation).await? {
                 PrepareAttempt::Conclusive(Resolution::Yes { redo }) => {
@@ -93,14 +109,15 @@ impl ResourceCalls {
             if let Some(resolution) = self.ask_holder(shared, transaction, &request).await? {
                 return Some(resolution);
             }
-            if shared.clock.now() >= request.deadline {
+            let remaining = request.deadline.since(shared.clock.now());
+            if remaining.is_zero() {
                 let reason = match reason.starts_with(BUSY) {
                     true => truncated(reason),
                     false => format!("{BUSY} another process of the participant is handling the transaction"),
                 };
                 return Some(Resolution::No { reason });
             }
-            self.supervisor.wait(POLL_INTERVAL).await?;
+            self.supervisor.wait(backoff.next_delay().min(remaining)).await?;
         }
     }
 
@@ -112,7 +129,7 @@ impl ResourceCalls {
         transaction: TransactionId,
         request: &PrepareRequest,
     ) -> Option<Option<Resolution>> {
-        let address = match self.find(shared, transaction).await? {
+        let address = match self.find_readable(shared, transaction).await? {
             JournaledBranch::Held { by: Some(address) } => address,
             found => return Some(found.into_resolution()),
         };
@@ -129,9 +146,9 @@ impl ResourceCalls {
             Some(PeerAnswer::Voted(PrepareVote {
                 vote: Vote::ReadOnly, ..
             })) => Some(Resolution::ReadOnly),
-            // After a Yes, the next lookup finds the promise in the journal.
+            // The holder has promised, or may have.
             Some(PeerAnswer::Voted(PrepareVote { vote: Vote::Yes, .. }) | PeerAnswer::Acknowledged)
-            | None => None,
+            | None => self.find_readable(shared, transaction).await?.into_resolution(),
         })
     }
 
@@ -230,33 +247,49 @@ impl ResourceCalls {
         held: Bytes,
         request: PrepareRequest,
     ) -> Option<Resolution> {
+        let resolution = self.try_promise(shared, transaction, held, request).await?;
+        if matches!(resolution, Resolution::Promised { .. }) {
+            return Some(resolution);
+        }
+        Some(match self.find_readable(shared, transaction).await? {
+            // A branch with holds still has to release them.
+            JournaledBranch::Closed => resolution,
+            found => found.into_resolution().unwrap_or(resolution),
+        })
+    }
+
+    /// As [`promise`](Self::promise), but a No or ReadOnly only reflects the work of this process.
+    async fn try_promise(
+        &self,
+        shared: &SharedCalls,
+        transaction: TransactionId,
+        held: Bytes,
+        request: PrepareRequest,
+    ) -> Option<Resolution> {
         if held == LOCKED {
             return Some(match self.unlock(transaction).await? {
                 Ok(()) => Resolution::ReadOnly,
                 Err(reason) => Resolution::NoWithHolds { reason, redo: held },
             });
         }
-        let (hash, is_one_shot) = (request.request_hash, request.operation.is_some());
+        let hash = request.request_hash;
         let (promise, record) = encode_promise(shared, transaction, request);
         let call = async { shared.journal.promise(transaction, hash, record).await };
         let no = |reason| Resolution::NoWithHolds {
             reason: truncated(reason),
             redo: held,
         };
-        let unpromised = match self.supervisor.attempt(transaction, "promise", call).await {
-            Ok(Promise::Yes(witness)) => return Some(Resolution::Promised { promise, witness }),
-            Ok(Promise::ReadOnly) if is_one_shot => Resolution::ReadOnly,
-            // A repeated Prepare does not repeat joined work.
-            Ok(Promise::ReadOnly) => return Some(Resolution::ReadOnly),
+        let promised = self.supervisor.attempt(transaction, "promise", call).await;
+        Some(match promised {
+            Ok(Promise::Yes(witness)) => Resolution::Promised { promise, witness },
+            Ok(Promise::ReadOnly) => Resolution::ReadOnly,
             Ok(Promise::No { reason }) => no(reason),
             Ok(Promise::Elsewhere) => no(format!(
                 "{BUSY} another process of the participant is handling the transaction"
             )),
             // The promise may exist nevertheless, and another process may have voted Yes since.
             Err(failure) => no(self.supervisor.reason_if_survivable(failure)?),
-        };
-        let found = self.find(shared, transaction).await?;
-        Some(found.into_resolution().unwrap_or(unpromised))
+        })
     }
 
     /// As [`find`](Self::find), but waits until the deadline while another process works on the branch, because that process may be
@@ -269,10 +302,25 @@ impl ResourceCalls {
     ) -> Option<JournaledBranch> {
         let mut backoff = Backoff::new(POLL_INTERVAL, MAX_POLL_BACKOFF);
         loop {
-            match self.find(shared, transaction).await? {
+            match self.find_readable(shared, transaction).await? {
                 JournaledBranch::Held { by: Some(_) } if shared.clock.now() < deadline => {
                     self.supervisor.wait(backoff.next_delay()).await?
                 }
+                found => return Some(found),
+            }
+        }
+    }
+
+    /// As [`find`](Self::find), but waits until a newer version has finished a promise that this one cannot read.
+    async fn find_readable(
+        &self,
+        shared: &SharedCalls,
+        transaction: TransactionId,
+    ) -> Option<JournaledBranch> {
+        let mut backoff = Backoff::new(POLL_INTERVAL, MAX_POLL_BACKOFF);
+        loop {
+            match self.find(shared, transaction).await? {
+                JournaledBranch::Unreadable => self.supervisor.wait(backoff.next_delay()).await?,
                 found => return Some(found),
             }
         }
@@ -311,11 +359,11 @@ impl ResourceCalls {
             },
             Lookup::Closed { below } => {
                 shared.note_closed(below);
-                JournaledBranch::Nothing
+                JournaledBranch::Closed
             }
             Lookup::Promised { witness, record } => match read_promise(shared, transaction, &record) {
                 Some(promise) => JournaledBranch::Promised { promise, witness },
-                None => JournaledBranch::Held { by: None },
+                None => JournaledBranch::Unreadable,
             },
             Lookup::Unprepared { witness, record } => match read_promise(shared, transaction, &record) {
                 Some(promise) => JournaledBranch::Unprepared { promise, witness },

@@ -162,12 +162,13 @@ pub(crate) fn unlock_branch(names: &Names, transaction: TransactionId) -> String
     format!("do release_lock('{}')", names.branch_lock(transaction))
 }
 
-/// Rolls back the SQL transaction of an operation, and reads whether another process has promised the transaction, or committed
-/// it since.
+/// Rolls back the SQL transaction of an operation, and reads whether another process has promised, committed or closed the transaction.
 pub(crate) fn refuse(names: &Names, transaction: TransactionId) -> String {
     format!(
-        "{ROLLBACK}; select count(*) > 0 from unanimo_promises where {} and (is_committed or waiting_since is not null); commit; {}",
+        "{ROLLBACK}; select exists (select 1 from unanimo_promises where {} and (is_committed or waiting_since is not null)) \
+         or exists (select 1 from unanimo_participants where {} and closed_below > '{transaction}'); commit; {}",
         row_filter(names, transaction),
+        of_participant(names),
         unlock_branch(names, transaction)
     )
 }

@@ -305,7 +305,7 @@ impl ReservationJournal {
         }
     }
 
-    /// Returns whether another process has promised the transaction.
+    /// Returns whether another process may have promised the transaction.
     async fn roll_back_and_find_promise(
         &self,
         session: Session,
@@ -339,10 +339,10 @@ impl ReservationJournal {
                 Lookup::Promised { witness, record }
             }
             (Some(PromiseState::Committed { request }), _) => Lookup::Committed { request },
+            (Some(PromiseState::Cancelled) | None, Some(below)) if is_closed => Lookup::Closed { below },
             (Some(PromiseState::Cancelled) | None, _) if entry.is_locked => Lookup::Held {
                 by: self.resolve_holder(transaction).await?,
             },
-            (Some(PromiseState::Cancelled) | None, Some(below)) if is_closed => Lookup::Closed { below },
             (Some(PromiseState::Cancelled) | None, _) => Lookup::Nothing,
         })
     }

@@ -169,6 +169,27 @@ async fn any_process_applies_a_decision_exactly_once() {
     assert_eq!(world.lamps().await, (1, 1));
 }
 
+#[tokio::test]
+async fn a_repeated_reservation_does_not_hide_that_its_transaction_is_closed() {
+    let world = World::new("closed_repeat").await;
+    let process = ReservingProcess::start(&world, "127.0.0.1:1").await;
+    world.run("update stock set free = 1 where item = 'lamp'").await;
+    assert!(matches!(process.promise(1).await, Promise::Yes(_)));
+    process
+        .manager
+        .commit(transaction(1), Bytes::new())
+        .await
+        .unwrap();
+    let below = transaction(2);
+    process.journal.close_below(below).await.unwrap();
+
+    // The transaction has taken the last lamp, and no mark shows that.
+    process.assert_owned_elsewhere(1).await;
+    world.run("update stock set free = 1 where item = 'lamp'").await;
+    process.hold(1).await;
+    assert_eq!(process.find(1).await, Lookup::Closed { below });
+}
+
 /// A sequence counts the calls of `confirm`, because a rollback does not undo `nextval`.
 #[tokio::test]
 async fn confirm_does_not_run_again_after_another_process_has_committed() {

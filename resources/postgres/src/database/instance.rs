@@ -201,10 +201,11 @@ impl<D: Driver> Database<D> {
         refuse(refused, session, call).await
     }
 
-    /// Returns the vote, unless it is a No or ReadOnly for a transaction that another process has committed: the committed effects may be
-    /// the reason for the vote. After a Yes, the promise finds the mark.
-    pub(crate) async fn unless_committed(
+    /// Returns the vote, unless it is a No or ReadOnly for a transaction that another process may have reserved or committed: these effects
+    /// may be the reason for the vote. After a Yes, the promise detects the repetition.
+    pub(crate) async fn unless_repeated(
         &self,
+        kind: PromiseKind,
         transaction: TransactionId,
         vote: Preparation,
     ) -> Result<Preparation, ResourceError> {
@@ -214,7 +215,7 @@ impl<D: Driver> Database<D> {
             Preparation::No { reason } => !reason.starts_with(BUSY),
             Preparation::ReadOnly => true,
         };
-        if needs_check && self.shares_journal() && self.journal.has_mark(transaction).await? {
+        if needs_check && self.shares_journal() && self.journal.may_have_effects(kind, transaction).await? {
             return Err(ResourceError::elsewhere());
         }
         Ok(vote)

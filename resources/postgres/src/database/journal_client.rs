@@ -337,10 +337,15 @@ impl<D: Driver> JournalClient<D> {
         }
     }
 
-    /// [`Server::has_mark`], within the bulkhead for lookups.
-    pub(super) async fn has_mark(&self, transaction: TransactionId) -> Result<bool, ResourceError> {
+    /// Whether the transaction has a reservation or a mark, or is closed.
+    pub(super) async fn may_have_effects(
+        &self,
+        kind: PromiseKind,
+        transaction: TransactionId,
+    ) -> Result<bool, ResourceError> {
         let _permit = self.lookups.acquire().await;
-        self.server.has_mark(transaction).await
+        let find = lookups::find_effects(&self.server.names, kind, transaction);
+        Ok(!self.server.rows(&find).await?.is_empty())
     }
 
     /// Kills the connection of an interrupted call, because the server may still execute its promise.
@@ -354,8 +359,8 @@ impl<D: Driver> JournalClient<D> {
 
     /// Tries the cheap queries for an unlocked branch first.
     async fn read_state(&self, transaction: TransactionId, also: &str) -> Result<Lookup, ResourceError> {
-        let find = lookups::find_unlocked(&self.server.names, transaction);
-        let rows = self.server.rows(&format!("{find}; {also}")).await?;
+        let find = lookups::find_unlocked(&self.server.names, transaction, also);
+        let rows = self.server.rows(&find).await?;
         if column(rows.first(), 0) == "locked" {
             return self.read_full_state(transaction, also).await;
         }
@@ -367,8 +372,8 @@ impl<D: Driver> JournalClient<D> {
     }
 
     async fn read_full_state(&self, transaction: TransactionId, also: &str) -> Result<Lookup, ResourceError> {
-        let find = lookups::find(&self.server.names, transaction);
-        let rows = self.server.rows(&format!("{find}; {also}")).await?;
+        let find = lookups::find(&self.server.names, transaction, also);
+        let rows = self.server.rows(&find).await?;
         self.interpret(transaction, &rows).await
     }
 
@@ -408,16 +413,17 @@ impl<D: Driver> JournalClient<D> {
                 request: request.map_or(RequestHash::NONE, RequestHash::from_bytes),
             });
         }
+        // Checked before the lock, because the holder may be repeating a transaction whose mark is deleted.
+        let closed: Option<TransactionId> = column(journal, 3).parse().ok();
+        if let (None, Some(below)) = (&promise, closed.filter(|closed| transaction < *closed)) {
+            return Ok(Lookup::Closed { below });
+        }
         if let Some(held) = row("held") {
             let by = self.resolve_holder(column(Some(held), 2)).await?;
             return Ok(Lookup::Held { by });
         }
-        if let Some((witness, record)) = promise {
-            return Ok(Lookup::Unprepared { witness, record });
-        }
-        let closed: Option<TransactionId> = column(journal, 3).parse().ok();
-        Ok(match closed.filter(|closed| transaction < *closed) {
-            Some(below) => Lookup::Closed { below },
+        Ok(match promise {
+            Some((witness, record)) => Lookup::Unprepared { witness, record },
             None => Lookup::Nothing,
         })
     }

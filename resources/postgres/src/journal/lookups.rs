@@ -5,6 +5,7 @@ use unanimo_participant::TransactionId;
 use super::tables::{LIVENESS_TIMEOUT, began_here, own_row, select_prepared};
 use crate::marks;
 use crate::names::{Names, literal};
+use crate::promise_kind::PromiseKind;
 
 /// Returns a row `locked` if the branch is running or prepared. Otherwise holds a shared lock until its SQL transaction ends; meanwhile a
 /// Prepare of that branch retries, and a join is refused as busy.
@@ -15,8 +16,8 @@ pub(crate) fn probe(names: &Names, transaction: TransactionId) -> String {
 
 /// Reads the state of a transaction without the system views of [`find`], which are slow to plan. Inconclusive if the first row is that of
 /// the [`probe`].
-pub(crate) fn find_unlocked(names: &Names, transaction: TransactionId) -> String {
-    let (probe, stored) = (probe(names, transaction), select_stored(names, transaction));
+pub(crate) fn find_unlocked(names: &Names, transaction: TransactionId, also: &str) -> String {
+    let (probe, stored) = (probe(names, transaction), select_stored(names, transaction, also));
     marks::reading(&format!(
         "set transaction isolation level read committed; {probe}; {stored}"
     ))
@@ -24,13 +25,13 @@ pub(crate) fn find_unlocked(names: &Names, transaction: TransactionId) -> String
 
 /// Reads the state of a transaction. Looks for a prepared transaction first, so that the later queries see its effects if it has already
 /// ended. Reads `pg_locks` only if the branch is locked, because that view copies all locks of the server.
-pub(crate) fn find(names: &Names, transaction: TransactionId) -> String {
+pub(crate) fn find(names: &Names, transaction: TransactionId, also: &str) -> String {
     let key = names.lock_key(transaction);
     let (high, low) = ((key >> 32) as u32, key as u32);
     // Runs a second time after the query for the lock's holder. That query finds only sessions, so it misses a transaction that has been
     // prepared in the meantime.
     let is_prepared = select_prepared(names, transaction);
-    let (probe, stored) = (probe(names, transaction), select_stored(names, transaction));
+    let (probe, stored) = (probe(names, transaction), select_stored(names, transaction, also));
     marks::reading(&format!(
         "set transaction isolation level read committed; {is_prepared}; \
          select 'held', pid, application_name from pg_locks join pg_stat_activity using (pid) \
@@ -48,13 +49,23 @@ pub(crate) fn find_promise(names: &Names, transaction: TransactionId) -> String 
     format!("set transaction isolation level read committed; {is_prepared}; {promise}; {journal}")
 }
 
-/// Reads the record before the mark, because a record is deleted only after its commit.
-fn select_stored(names: &Names, transaction: TransactionId) -> String {
+/// Returns a row if the transaction has a reservation or a mark, or is closed, so that its mark may be deleted.
+pub(crate) fn find_effects(names: &Names, kind: PromiseKind, transaction: TransactionId) -> String {
+    let (table, participant, own_row) = (kind.table(), literal(&names.owner()), own_row(names));
+    kind.reading(format!(
+        "select 1 from {table} where participant = {participant} and transaction = '{transaction}' \
+         union all select 1 from unanimo_participants where {own_row} and closed_below > '{transaction}'"
+    ))
+}
+
+/// Reads the record before the mark, because a record is deleted only after its commit. Reads the watermark last, because a mark is
+/// deleted only below it. `also` is the query for a reservation, or empty.
+fn select_stored(names: &Names, transaction: TransactionId, also: &str) -> String {
     let participant = literal(&names.owner());
     let (promise, journal) = (select_promise(names, transaction), select_journal(names));
     format!(
         "{promise}; select 'mark', request from unanimo_marks \
-         where participant = {participant} and transaction = '{transaction}'; {journal}"
+         where participant = {participant} and transaction = '{transaction}'; {also}; {journal}"
     )
 }
 

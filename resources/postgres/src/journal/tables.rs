@@ -193,7 +193,8 @@ fn advance(key: RowKey, participant: &str, generation: &str, count: &str) -> Str
 }
 
 /// Writes records of promises, and returns the position of the last one, the watermark, and the transactions that had a record before.
-/// Returns no row unless the generation is current and confirmed.
+/// Returns no row unless the generation is current and confirmed. Skips closed transactions, because a record would make a forgotten commit
+/// look like a lost promise.
 ///
 /// Parameters: the participant, the generation, the transactions and their records. The commit is asynchronous.
 pub(super) fn upsert_records(key: RowKey) -> String {
@@ -217,7 +218,8 @@ fn write_records(key: RowKey, on_conflict: &str, replaced: &str) -> String {
         "with journal as ({advance} returning position, closed_below, set_config('synchronous_commit', 'off', true)), \
          recorded as (insert into unanimo_promises \
          select $1, added.transaction::uuid, journal.position - cardinality($3::text[]) + added.place, added.record \
-         from journal, unnest($3::text[], $4::bytea[]) with ordinality as added (transaction, record, place) {on_conflict}) \
+         from journal, unnest($3::text[], $4::bytea[]) with ordinality as added (transaction, record, place) \
+         where (journal.closed_below > added.transaction::uuid) is not true {on_conflict}) \
          select position, closed_below::text, {replaced} from journal"
     )
 }

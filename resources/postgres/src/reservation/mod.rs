@@ -160,6 +160,17 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
     }
 
     async fn reserve(&self, transaction: TransactionId, bytes: &[u8]) -> Result<Preparation, ResourceError> {
+        let vote = self.run_reserve(transaction, bytes).await?;
+        self.database
+            .unless_repeated(PromiseKind::Reserved, transaction, vote)
+            .await
+    }
+
+    async fn run_reserve(
+        &self,
+        transaction: TransactionId,
+        bytes: &[u8],
+    ) -> Result<Preparation, ResourceError> {
         let database = &self.database;
         // With a shared journal a malformed operation also locks the branch, because a later version of the service may have promised it.
         let request = match Self::read(bytes).map_err(|error| format!("malformed operation: {error}")) {
@@ -210,28 +221,14 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
                 Ok(()) => {
                     call.finish(None);
                     session.end();
-                    return self.unless_promised(transaction, Preparation::ReadOnly).await;
+                    return Ok(Preparation::ReadOnly);
                 }
                 Err(failure) => failure,
             },
             Ok(Vote::No { reason }) => Failure::Refused(reason),
             Err(error) => session.failure(error),
         };
-        let refusal = refuse(refused, session, call).await?;
-        self.unless_promised(transaction, refusal).await
-    }
-
-    /// Returns a No or ReadOnly, unless another process has promised the same transaction: its reservation may be the reason for the vote.
-    async fn unless_promised(
-        &self,
-        transaction: TransactionId,
-        vote: Preparation,
-    ) -> Result<Preparation, ResourceError> {
-        let database = &self.database;
-        if database.shares_journal() && table::has_reserved(database.server(), transaction).await? {
-            return Err(ResourceError::elsewhere());
-        }
-        Ok(vote)
+        refuse(refused, session, call).await
     }
 
     fn read(operation: &[u8]) -> Result<Request<R::Operation>, BoxError> {

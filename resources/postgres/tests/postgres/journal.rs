@@ -341,6 +341,26 @@ async fn a_repeated_prepare_is_refused_if_the_watermark_passes_it_mid_promise() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_repeated_operation_does_not_hide_that_its_transaction_is_closed() {
+    let world = World::new("closed_repeat").await;
+    let (postgres, journal) = start_registered(&world.options(), "127.0.0.1:1").await;
+    let (tx, below, hash) = (transaction(1), transaction(2), RequestHash::NONE);
+    postgres.prepare(tx, take_seat(1)).await.unwrap();
+    journal.promise(tx, hash, "first".into()).await.unwrap();
+    postgres.commit(tx, Bytes::new()).await.unwrap();
+    journal.close_below(below).await.unwrap();
+
+    // The operation fails on its own row, and no mark shows that.
+    let failed = postgres.prepare(tx, take_seat(1)).await.unwrap_err();
+    assert!(failed.to_string().contains("another process"), "{failed}");
+    postgres.prepare(tx, take_seat(2)).await.unwrap();
+    assert_eq!(journal.find(tx).await.unwrap(), Lookup::Closed { below });
+    let refused = journal.promise(tx, hash, "second".into()).await.unwrap();
+    assert!(matches!(refused, Promise::No { .. }), "{refused:?}");
+    assert_eq!(journal.find(tx).await.unwrap(), Lookup::Closed { below });
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_refused_promise_leaves_the_record_of_another_process_alone() {
     let world = World::new("two_records").await;
     let (one, records) = start_registered(&world.options(), "127.0.0.1:1").await;

@@ -100,6 +100,8 @@ async fn any_process_can_apply_a_decision_exactly_once() {
             below: transaction(5)
         }
     );
+    // The sofa is sold out, and the mark of the first transaction is deleted.
+    assert_owned_elsewhere().await;
     let found = other_journal.find(transaction(4)).await.unwrap();
     assert!(matches!(found, Lookup::Promised { .. }), "{found:?}");
     let rows = "select (select count(*) from unanimo_reservations) = 1 and (select count(*) from unanimo_promises) = 1";

@@ -208,7 +208,7 @@ async fn statements_skip_the_old_versions_of_the_participants_row() {
             "{}; {delete_marks}",
             marks::settle(&names, transaction(0), RequestHash::NONE)
         ),
-        lookups::find_unlocked(&names, tx),
+        lookups::find_unlocked(&names, tx, ""),
     ];
     let blocks = "select pg_stat_get_xact_blocks_fetched('unanimo_participants'::regclass)";
     // With statistics the planner expects one of three rows.
