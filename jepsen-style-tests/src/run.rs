@@ -30,7 +30,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum attempts to inject a fault that may have no visible effect.
 const ATTEMPTS: u64 = 3;
 
-/// Maximum wait for a commit before the next fault: longer than the limit of `checker/availability.rs`.
+/// Maximum wait for a commit before the next fault: longer than the limit of `checker/liveness/availability.rs`.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(16);
 
 /// Suffix of the message for an unexpected process exit.

@@ -22,30 +22,14 @@
 //!
 //! A fault's evidence may quote the log line of a panic that the fault caused. Each such quote excuses one occurrence of that panic.
 
-mod agreement;
-mod append;
-mod availability;
-mod conservation;
-mod corruption;
-mod durability;
-mod exactly_once;
+mod effects;
 mod expiry;
-mod fail_stop;
-mod fencing;
-mod honest_unknowns;
-mod in_doubt;
+mod failures;
 mod interface;
-mod keys;
-mod late_messages;
-mod ledger;
-mod lost_promises;
+mod liveness;
 mod needs;
-mod non_triviality;
-mod panics;
-mod promises;
+mod outcomes;
 mod quiet;
-mod raft_log;
-mod register;
 mod reply_classes;
 #[cfg(test)]
 mod synthetic_run;
@@ -53,35 +37,34 @@ mod synthetic_run;
 mod tests;
 mod transactions;
 mod unnamed;
-mod validity;
 
-pub(crate) use in_doubt::BOUND_MS as IN_DOUBT_BOUND_MS;
 pub use interface::{Case, Checker, Findings, Verdict, Violation};
+pub(crate) use liveness::in_doubt::BOUND_MS as IN_DOUBT_BOUND_MS;
 
 /// All checkers.
 pub fn all() -> Vec<Box<dyn Checker>> {
     vec![
-        Box::new(agreement::Agreement),
-        Box::new(validity::Validity),
-        Box::new(durability::Durability),
-        Box::new(exactly_once::ExactlyOnce),
-        Box::new(honest_unknowns::HonestUnknowns),
-        Box::new(conservation::Conservation),
-        Box::new(ledger::Ledger),
-        Box::new(append::Append),
-        Box::new(register::Register),
-        Box::new(keys::Keys),
-        Box::new(late_messages::LateMessages),
-        Box::new(promises::Promises),
-        Box::new(lost_promises::LostPromises),
-        Box::new(fencing::Fencing),
-        Box::new(raft_log::RaftLog),
-        Box::new(corruption::Corruption),
-        Box::new(fail_stop::FailStop),
-        Box::new(in_doubt::InDoubtTime),
-        Box::new(non_triviality::NonTriviality),
-        Box::new(availability::Availability),
-        Box::new(panics::PanicFreedom),
+        Box::new(outcomes::agreement::Agreement),
+        Box::new(outcomes::validity::Validity),
+        Box::new(outcomes::durability::Durability),
+        Box::new(effects::exactly_once::ExactlyOnce),
+        Box::new(outcomes::honest_unknowns::HonestUnknowns),
+        Box::new(effects::conservation::Conservation),
+        Box::new(effects::ledger::Ledger),
+        Box::new(effects::append::Append),
+        Box::new(outcomes::register::Register),
+        Box::new(outcomes::keys::Keys),
+        Box::new(effects::late_messages::LateMessages),
+        Box::new(failures::promises::Promises),
+        Box::new(failures::lost_promises::LostPromises),
+        Box::new(failures::fencing::Fencing),
+        Box::new(failures::raft_log::RaftLog),
+        Box::new(failures::corruption::Corruption),
+        Box::new(failures::fail_stop::FailStop),
+        Box::new(liveness::in_doubt::InDoubtTime),
+        Box::new(liveness::non_triviality::NonTriviality),
+        Box::new(liveness::availability::Availability),
+        Box::new(failures::panics::PanicFreedom),
     ]
 }
 

@@ -366,7 +366,7 @@ fn names_are_unique_and_descriptions_cite_invariants() {
 
 #[test]
 fn all_violations_are_counted_and_the_first_of_a_kind_are_reported() {
-    let mut findings = Findings::new(&panics::PanicFreedom);
+    let mut findings = Findings::new(&failures::panics::PanicFreedom);
     for _ in 0..100 {
         findings.violate("panic", "again", None);
     }

@@ -12,7 +12,7 @@ use crate::cluster::Cluster;
 use crate::late::LateAnswers;
 
 /// Timeout for a healthy cluster after a fault. Ample for a busy machine; the real limit on recovery time is enforced by
-/// `checker/availability.rs`.
+/// `checker/liveness/availability.rs`.
 pub(super) const HEALTHY_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// An injected fault.

@@ -1,28 +1,13 @@
 //! The rules as named invariants, one per file. They observe the events of all nodes in order, and rely on no state of the code under test.
 
 mod alarm;
-mod atomicity;
-mod closing;
-mod conservation;
-mod definite;
-mod exactly_once;
+mod branches;
+mod cluster;
 mod fail_stop;
-mod final_no;
 mod history;
-mod idempotent;
-mod identity;
-mod known_participants;
+mod initiators;
 mod limits;
-mod log;
-mod missing_votes;
-mod one_decision;
-mod presumed_abort;
 mod progress;
-mod promise;
-mod takeover;
-mod time;
-mod tombstone;
-mod write_ahead_decision;
 
 use crate::event::Event;
 use crate::schedule::Time;
@@ -74,26 +59,26 @@ macro_rules! invariants {
 }
 
 invariants! {
-    log: log::Log,
-    one_decision: one_decision::OneDecision,
-    write_ahead_decision: write_ahead_decision::WriteAheadDecision,
-    promise: promise::Promise,
-    tombstone: tombstone::Tombstone,
-    final_no: final_no::FinalNo,
-    presumed_abort: presumed_abort::PresumedAbort,
-    takeover: takeover::Takeover,
-    closing: closing::RetentionWindow,
-    time: time::ClusterTimeRate,
+    log: cluster::log::Log,
+    one_decision: cluster::one_decision::OneDecision,
+    write_ahead_decision: cluster::write_ahead_decision::WriteAheadDecision,
+    promise: branches::promise::Promise,
+    tombstone: branches::tombstone::Tombstone,
+    final_no: cluster::final_no::FinalNo,
+    presumed_abort: cluster::presumed_abort::PresumedAbort,
+    takeover: cluster::takeover::Takeover,
+    closing: cluster::closing::RetentionWindow,
+    time: cluster::time::ClusterTimeRate,
     alarm: alarm::Alarm,
-    exactly_once: exactly_once::ExactlyOnce,
+    exactly_once: branches::exactly_once::ExactlyOnce,
     fail_stop: fail_stop::FailStop,
-    identity: identity::Identity,
-    idempotent: idempotent::IdempotentInitiators,
-    definite: definite::DefiniteAnswers,
-    registered: known_participants::RegisteredMembers,
+    identity: cluster::identity::Identity,
+    idempotent: initiators::idempotent::IdempotentInitiators,
+    definite: initiators::definite::DefiniteAnswers,
+    registered: initiators::known_participants::RegisteredMembers,
     bounded: limits::Bounds,
-    atomicity: atomicity::Atomicity,
-    conservation: conservation::Conservation,
+    atomicity: branches::atomicity::Atomicity,
+    conservation: branches::conservation::Conservation,
     progress: progress::Progress,
 }
 

@@ -2,7 +2,7 @@
 //!
 //! The log carries the coordinator's commands. A failed leader's entries may be lost or committed by its successor, two nodes may believe
 //! that they lead, replicas lag, and a crash loses unsynced entries. After every step the invariants check that the model keeps Raft's
-//! guarantees; see [`invariants::log`](crate::invariants).
+//! guarantees; see [`invariants::cluster::log`](crate::invariants).
 
 mod election;
 mod replication;

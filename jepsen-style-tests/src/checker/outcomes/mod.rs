@@ -1,0 +1,8 @@
+//! Checkers of decisions, and of the answers that clients got.
+
+pub(super) mod agreement;
+pub(super) mod durability;
+pub(super) mod honest_unknowns;
+pub(super) mod keys;
+pub(super) mod register;
+pub(super) mod validity;
