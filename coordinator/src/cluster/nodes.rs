@@ -61,7 +61,7 @@ pub(crate) enum AddError {
     )]
     NotNew { node: NodeId, address: String },
     #[error(
-        "node {node} was not added, and its id stays free: {address} answers, but this cluster's leader has not told the node that it is \
+        "node {node} was not added, and its id stays free: {address} answers, but has not confirmed with this cluster's leader that it is \
          new. Start it with `join = true` and the nodes of this cluster as peers; see its log for the cause"
     )]
     NotReady { node: NodeId, address: String },
@@ -78,6 +78,10 @@ pub(crate) enum AddError {
          node {node}"
     )]
     Empty { node: NodeId, address: String },
+    #[error(
+        "cannot change the address of node {node}: a process with its id and an empty folder runs at {listed}. Stop that process"
+    )]
+    OldAddressInUse { node: NodeId, listed: String },
     #[error(
         "node {node} runs twice, at {listed} and at {address}, from copies of one data folder. Stop the copy, and never \
          start it again"
@@ -271,6 +275,10 @@ impl ClusterNodes {
         if let Ok(former) = self.status_within(&former, SILENCE_TIMEOUT).await
             && (former.process.is_none() || former.process != answer.process)
         {
+            // A supervisor may have restarted the node without its folder. The moved node is no copy then, and must not exit.
+            if !former.status.formed {
+                return Err(AddError::OldAddressInUse { node, listed });
+            }
             self.replica.prove_leadership(term).await?;
             return Err(AddError::DuplicateNode {
                 node,

@@ -85,6 +85,38 @@ async fn a_node_on_the_stale_folder_of_a_moved_member_exits() {
     until_listed(&cluster).await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn an_empty_process_at_the_old_address_does_not_make_a_moved_member_a_copy() {
+    let mut cluster = TestCluster::start(3).await;
+    let index = (cluster.leader().await + 1) % 3;
+    cluster.stop_node(index).await;
+    let (folder, mut config) = (TempDir::new().unwrap(), cluster.config(index));
+    let node = config.node;
+    config.data = folder.path().join("empty");
+    // The process would exit if it reached a member.
+    for (_, address) in config.peers.iter_mut().filter(|(peer, _)| **peer != node) {
+        *address = format!("127.0.0.1:{}", free_port());
+    }
+    let empty = Joiner::start(config);
+    empty.status().await;
+    cluster.move_nodes(|ports| ports[index] = free_port());
+    cluster.start_node(index);
+    let request = v1::AddNodeRequest {
+        cluster: "test".to_owned(),
+        node: node.0,
+        address: cluster.address(index),
+    };
+    eventually("the leader finds the empty process", async || {
+        let mut leader = cluster.admin(cluster.leader().await).await;
+        let refused = leader.add_node(request.clone()).await.unwrap_err();
+        assert!(!refused.message().contains("copy"), "{refused}");
+        refused.message().contains("Stop that process").then_some(())
+    })
+    .await;
+    empty.stop().await;
+    until_listed(&cluster).await;
+}
+
 /// A leader without a majority may hold log entries that the other nodes have since truncated. A node that lacks such an entry therefore
 /// is not necessarily running from an old copy.
 #[tokio::test(flavor = "multi_thread")]
