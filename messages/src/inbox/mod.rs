@@ -68,8 +68,8 @@ impl Inbox {
     }
 
     /// Keeps marks for this many days after the effects, from 1 to 14, instead of seven. The window has to cover the latest redelivery
-    /// by a broker or an operator. All consumers of a database share the tables, which keep all marks for
-    /// the longest window.
+    /// by a broker or an operator. All consumers of a database share the tables, which keep all marks for the longest window. Without a
+    /// [`Consumer`](crate::Consumer), call [`clean_up`](Self::clean_up) daily to record this window.
     #[must_use]
     pub fn window(self, days: u8) -> Self {
         Self {
