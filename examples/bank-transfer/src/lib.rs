@@ -45,7 +45,7 @@ pub use banks::decision_log::DecisionLog;
 pub use banks::holds::Refusal;
 pub use banks::service::BankService;
 pub use checks::audit;
-pub use checks::evidence::EvidenceError;
+pub use checks::evidence::{EvidenceError, collect as collect_evidence};
 pub use checks::in_doubt::InDoubtSummary;
 pub use command::command;
 pub use harness::{alerts, cluster, faults, observer, schedule, tls_change};

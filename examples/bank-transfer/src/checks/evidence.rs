@@ -83,7 +83,11 @@ pub(crate) async fn load_accounts(observer: &Observer, databases: &Databases) ->
 }
 
 /// Queries all processes. All transactions have to be finished.
-pub(crate) async fn collect(
+///
+/// # Errors
+///
+/// If a bank, a database or the cluster does not answer.
+pub async fn collect(
     observer: &Observer,
     client: &Client,
     databases: &Databases,

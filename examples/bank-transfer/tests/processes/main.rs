@@ -14,4 +14,5 @@ mod on_databases;
 mod program;
 mod repeated_kills;
 mod restored_cluster;
+mod shared_journals;
 mod tls_changes;

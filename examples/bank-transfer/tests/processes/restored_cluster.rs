@@ -3,16 +3,13 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
-use bank_transfer::audit::{Evidence, audit};
-use bank_transfer::cluster::{CLUSTER, Cluster, NODES, Programs, Role, Tls};
-use bank_transfer::database::{Database, Product};
+use bank_transfer::cluster::{CLUSTER, Cluster, NODES, Role};
 use bank_transfer::generate::generate;
 use bank_transfer::load::{SubmitOutcome, SubmittedTransfer};
 use bank_transfer::observer::Observer;
 use bank_transfer::operation::branches;
-use bank_transfer::{BankName, Cents, Transfer, opening_balances};
+use bank_transfer::{BankName, Cents, Transfer};
 use futures::{Stream, StreamExt as _, TryStreamExt as _, stream};
 use local_processes::{NodeConfig, Processes, Program, coordinator_arguments};
 use tempfile::TempDir;
@@ -23,8 +20,8 @@ use unanimo_proto::v1::BackupRequest;
 use unanimo_proto::v1::admin_client::AdminClient;
 
 use crate::program::program;
+use crate::shared_journals::{TIMEOUT, assert_audit_passes, connect, start};
 
-const TIMEOUT: Duration = Duration::from_secs(120);
 const TRANSFERS: usize = 240;
 const IN_FLIGHT: usize = 16;
 
@@ -33,7 +30,7 @@ type Transfers = BTreeMap<TransactionId, Transfer>;
 #[tokio::test(flavor = "multi_thread")]
 async fn transfers_stay_atomic_and_committed_when_the_cluster_is_restored() {
     let folder = TempDir::new().unwrap();
-    let mut cluster = start(folder.path()).await;
+    let mut cluster = start(folder.path(), 2).await;
     let observer = Observer::new(cluster.addresses(), &TcpConnector::default()).unwrap();
     let backup = back_up(&mut cluster, &observer, folder.path()).await;
     let client = connect(&cluster);
@@ -64,22 +61,14 @@ async fn transfers_stay_atomic_and_committed_when_the_cluster_is_restored() {
     for (transaction, _) in reported.iter().filter(|(_, decision)| decision.is_commit()) {
         assert_eq!(retried[transaction], Decision::Commit, "{transaction}");
     }
-    let evidence = collect_evidence(&mut cluster, &observer, transfers, retried).await;
-    assert_eq!(audit(&evidence).violations, [], "{}", cluster.log_tails());
-}
-
-/// Starts the coordinators, and two processes for each bank.
-async fn start(folder: &Path) -> Cluster {
-    let north = Database::start(BankName::North, Product::Postgres, folder);
-    let south = Database::start(BankName::South, Product::MariaDb, folder);
-    let (north, south) = tokio::try_join!(north, south).unwrap();
-    let databases = [north, south].map(|database| (database.bank(), database)).into();
-    let programs = Programs::only(program().get_program().into());
-    Cluster::start_with(&programs, folder, (None, Tls::Off), databases, Some(2), false).unwrap()
-}
-
-fn connect(cluster: &Cluster) -> Client {
-    Client::connect(CLUSTER.parse().unwrap(), cluster.addresses().coordinators()).unwrap()
+    let submitted = transfers
+        .into_iter()
+        .map(|(transaction, transfer)| SubmittedTransfer {
+            transfer,
+            transaction,
+            received: SubmitOutcome::Decided(retried[&transaction].clone()),
+        });
+    assert_audit_passes(&mut cluster, &observer, submitted.collect()).await;
 }
 
 /// Writes a backup once both banks have registered.
@@ -160,48 +149,4 @@ fn submit(client: &Client, transfers: &Transfers) -> impl Stream<Item = (Transac
         )
     });
     calls.buffer_unordered(IN_FLIGHT)
-}
-
-/// Reads the databases once they have no open promise.
-async fn collect_evidence(
-    cluster: &mut Cluster,
-    observer: &Observer,
-    transfers: Transfers,
-    decisions: BTreeMap<TransactionId, Decision>,
-) -> Evidence {
-    let submitted = |(transaction, transfer)| SubmittedTransfer {
-        transfer,
-        transaction,
-        received: SubmitOutcome::Decided(decisions[&transaction].clone()),
-    };
-    let mut evidence = Evidence {
-        opening: BankName::ALL.into_iter().flat_map(opening_balances).collect(),
-        submitted: transfers.into_iter().map(submitted).collect(),
-        recorded: decisions,
-        ..Evidence::default()
-    };
-    for (bank, database) in cluster.databases().clone() {
-        let processes = cluster.addresses().processes_of(bank);
-        let finished = async || {
-            if database.prepared().await.unwrap() > 0 {
-                return Err(format!("{bank} has open promises"));
-            }
-            let mut violations = 0;
-            for process in &processes {
-                violations += observer
-                    .statistics(*process)
-                    .await
-                    .ok_or("a bank does not answer")?
-                    .violations;
-            }
-            evidence.refused_messages.insert(bank, violations);
-            Ok(())
-        };
-        cluster.wait_until_ready(TIMEOUT, finished).await.unwrap();
-        let tables = database.read().await.unwrap();
-        evidence.closing.extend(tables.accounts);
-        evidence.ledgers.insert(bank, tables.ledger);
-        evidence.repeated.insert(bank, tables.repeated);
-    }
-    evidence
 }
