@@ -55,7 +55,7 @@ pub enum ConnectError {
 /// The resource manager of a service with a PostgreSQL database and the driver `D`. Clones share its connections.
 pub struct PostgresManager<D: Driver> {
     database: Arc<Database<D>>,
-    operation: Option<Run<D::Connection>>,
+    operation: Run<D::Connection>,
     handlers: Arc<Handlers<BoxedQueries<D::Connection>>>,
 }
 
@@ -66,7 +66,7 @@ impl<D: Driver> Clone for PostgresManager<D> {
     fn clone(&self) -> Self {
         Self {
             database: Arc::clone(&self.database),
-            operation: self.operation.clone(),
+            operation: Arc::clone(&self.operation),
             handlers: Arc::clone(&self.handlers),
         }
     }
@@ -135,7 +135,7 @@ impl<D: Driver> PostgresManager<D> {
         );
         Ok(Self {
             database: Database::open(&options, server, start, operations, checks_client),
-            operation: None,
+            operation: operation::refuse_all(),
             handlers: Arc::default(),
         })
     }
@@ -153,7 +153,7 @@ impl<D: Driver> PostgresManager<D> {
         O: DeserializeOwned,
         F: for<'a> Queries<'a, D::Connection, (O,), Read = Vote> + Clone + Sync + 'static,
     {
-        self.operation = Some(operation::json(run));
+        self.operation = operation::json(run);
         self
     }
 
@@ -163,7 +163,7 @@ impl<D: Driver> PostgresManager<D> {
     where
         F: for<'a> Queries<'a, D::Connection, (Bytes,), Read = Vote> + Clone + Sync + 'static,
     {
-        self.operation = Some(operation::bytes(run));
+        self.operation = operation::bytes(run);
         self
     }
 
@@ -212,14 +212,9 @@ impl<D: Driver> PostgresManager<D> {
                 }),
             };
         }
-        let Some(run) = &self.operation else {
-            let reason =
-                "this service accepts no one-shot operations: it only joins interactive transactions";
-            return Ok(Preparation::No {
-                reason: reason.to_owned(),
-            });
-        };
-        self.database.run(transaction, |sql| run(sql, operation)).await
+        self.database
+            .run(transaction, |sql| (self.operation)(sql, operation))
+            .await
     }
 }
 

@@ -337,7 +337,7 @@ impl<D: Driver> JournalClient<D> {
         }
     }
 
-    /// Whether the transaction has a reservation or a mark, or is closed.
+    /// See [`lookups::find_effects`].
     pub(super) async fn may_have_effects(
         &self,
         kind: PromiseKind,

@@ -49,12 +49,15 @@ pub(crate) fn find_promise(names: &Names, transaction: TransactionId) -> String 
     format!("set transaction isolation level read committed; {is_prepared}; {promise}; {journal}")
 }
 
-/// Returns a row if the transaction has a reservation or a mark, or is closed, so that its mark may be deleted.
+/// Returns a row if the transaction has a reservation or a mark, or is closed, so that its mark may be deleted. Also if the data is not
+/// registered, because an old copy may lack the mark.
 pub(crate) fn find_effects(names: &Names, kind: PromiseKind, transaction: TransactionId) -> String {
     let (table, participant, own_row) = (kind.table(), literal(&names.owner()), own_row(names));
+    let began_here = began_here();
     kind.reading(format!(
         "select 1 from {table} where participant = {participant} and transaction = '{transaction}' \
-         union all select 1 from unanimo_participants where {own_row} and closed_below > '{transaction}'"
+         union all select 1 from unanimo_participants where {own_row} \
+         and (closed_below > '{transaction}' or not (is_confirmed and {began_here}))"
     ))
 }
 

@@ -7,7 +7,7 @@ use local_processes::PostgresServer;
 use unanimo_client::Decision;
 use unanimo_core::RequestHash;
 use unanimo_participant::shared_journal::{Lookup, Promise, SharedJournal};
-use unanimo_participant::{Bytes, ResourceManager as _, StopReason};
+use unanimo_participant::{Bytes, Preparation, ResourceManager as _, StopReason};
 use unanimo_postgres::PostgresOptions;
 
 use crate::absent_standby::AbsentStandby;
@@ -378,6 +378,43 @@ async fn a_refused_promise_leaves_the_record_of_another_process_alone() {
         assert!(matches!(refused, Ok(Promise::No { .. })), "{refused:?}");
     })
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_process_without_a_function_for_operations_refuses_only_what_no_other_has_promised() {
+    let world = World::new("without_function").await;
+    let (promising, records) = start_registered(&world.options(), "127.0.0.1:1").await;
+    promising.prepare(transaction(1), take_seat(1)).await.unwrap();
+    let promised = records
+        .promise(transaction(1), RequestHash::NONE, "record".into())
+        .await;
+    assert!(matches!(promised, Ok(Promise::Yes(_))), "{promised:?}");
+    let mut options = world.options();
+    options.shares_journal = true;
+    let refusing = Postgres::connect_with(options).await.unwrap();
+    let error = refusing.prepare(transaction(1), take_seat(1)).await.unwrap_err();
+    assert!(error.to_string().contains("another process"), "{error}");
+    let vote = refusing.prepare(transaction(2), take_seat(2)).await.unwrap();
+    assert!(
+        matches!(&vote, Preparation::No { reason } if reason.contains("no one-shot operations")),
+        "{vote:?}"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn unregistered_data_gives_no_final_refusal() {
+    let world = World::new("unregistered_refusal").await;
+    let (postgres, _) = start_registered(&world.options(), "127.0.0.1:1").await;
+    let refuse = |number| postgres.prepare(transaction(number), Script::new(&["select 1 / 0"]).bytes());
+    assert!(matches!(refuse(1).await, Ok(Preparation::No { .. })));
+    // Gives the table a new file, as the restore of a dump does.
+    world
+        .client
+        .batch_execute("vacuum full unanimo_participants")
+        .await
+        .unwrap();
+    let error = refuse(2).await.unwrap_err();
+    assert!(error.to_string().contains("another process"), "{error}");
 }
 
 /// The server releases the lock of a branch as soon as a statement fails.
