@@ -25,12 +25,13 @@ use smallvec::smallvec;
 
 pub use messages::{
     BranchEffect, BranchEffects, BranchInput, JoinAnswer, JoinRequest, PrepareRequest, Resolution,
+    SharedPromise,
 };
 pub use phase::{Finish, Phase, Work};
 
 use crate::mutants::{self, Mutant};
 use crate::record::Contradiction;
-use crate::values::refusal::{ABORTED, NEVER_SAW, OTHER_REQUEST, TOO_LATE};
+use crate::values::refusal::{ABORTED, EXPIRED, NEVER_SAW, OTHER_REQUEST, SUPERSEDED, TOO_LATE};
 use crate::{
     Decision, IgnoreReason, Prepared, Record, RequestHash, Timestamp, TransactionId, Violation, Vote,
 };
@@ -166,7 +167,8 @@ impl Branch {
         let transaction = self.transaction;
         let (phase, effects) = match input {
             BranchInput::Join(request) => join::join(transaction, self.phase, request, now),
-            BranchInput::DeadlinePassed => join::handle_deadline(transaction, self.phase),
+            BranchInput::DeadlinePassed => join::abandon(transaction, self.phase, EXPIRED),
+            BranchInput::Superseded => join::abandon(transaction, self.phase, SUPERSEDED),
             BranchInput::Prepare(request) => prepare(transaction, self.phase, request, now),
             BranchInput::Resolved(resolution) => handle_resolution(transaction, self.phase, resolution, now),
             BranchInput::Recorded => handle_recorded(self.phase),
@@ -344,9 +346,12 @@ fn handle_resolution(
         (Phase::Preparing(_), Resolution::NoWithHolds { reason, redo }) => {
             release_holds(redo, &reason, smallvec![BranchEffect::Vote(no(&reason))])
         }
-        (Phase::Preparing(request), Resolution::Promised { promise, .. }) => {
-            let vote = shared_yes(&request, promise.request_hash);
-            (Phase::Prepared(promise), smallvec![BranchEffect::Vote(vote)])
+        (Phase::Preparing(request), Resolution::Promised(promise)) => {
+            let vote = shared_yes(&request, promise.prepared.request_hash);
+            (
+                Phase::Prepared(promise.prepared),
+                smallvec![BranchEffect::Vote(vote)],
+            )
         }
         (Phase::Preparing(request), Resolution::Committed { request_hash }) => {
             let vote = shared_yes(&request, request_hash);
@@ -354,8 +359,8 @@ fn handle_resolution(
             (Phase::Finished(finish), smallvec![BranchEffect::Vote(vote)])
         }
         // Only the decision may release a promise, and the Abort that cancelled this branch is that decision.
-        (Phase::Cancelling, Resolution::Promised { promise, .. }) => {
-            release_holds(promise.redo, ABORTED, BranchEffects::new())
+        (Phase::Cancelling, Resolution::Promised(promise)) => {
+            release_holds(promise.prepared.redo, ABORTED, BranchEffects::new())
         }
         (Phase::Cancelling, Resolution::Committed { request_hash }) => refuse(
             Phase::Finished(Finish::Committed { request_hash }),
@@ -381,7 +386,7 @@ fn handle_resolution(
             | Resolution::ReadOnly
             | Resolution::No { .. }
             | Resolution::NoWithHolds { .. }
-            | Resolution::Promised { .. }
+            | Resolution::Promised(_)
             | Resolution::Committed { .. },
         ) => ignore(phase, IgnoreReason::LateCompletion),
     }

@@ -42,7 +42,7 @@ mod vote;
 
 pub use branch::{
     Branch, BranchEffect, BranchEffects, BranchInput, Finish, JoinAnswer, JoinRequest, Phase as BranchPhase,
-    PrepareRequest, Resolution, Work,
+    PrepareRequest, Resolution, SharedPromise, Work,
 };
 pub use call_end::{CallEnd, EarlierCall, LastRefusal};
 pub use decision::{AbortReason, BUSY, Decision, IgnoreReason, Violation};

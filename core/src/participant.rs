@@ -9,6 +9,7 @@ mod lookup;
 mod read_only;
 mod recovery;
 mod retention;
+mod shared_vote;
 mod watermark;
 
 pub use backoff::Backoff;
@@ -20,4 +21,5 @@ pub use lookup::may_contradict_peer;
 pub use read_only::ReadOnlyBranches;
 pub use recovery::{RecoveredBranch, Recovery};
 pub use retention::{CoveredPart, Extent, MAX_EXTENTS, RetentionIndex};
+pub use shared_vote::{WithheldVote, check_shared_vote, is_inherited};
 pub use watermark::{Admission, MAX_AHEAD, RaiseResult, Watermark};

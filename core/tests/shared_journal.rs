@@ -6,7 +6,7 @@ use bytes::Bytes;
 use unanimo_core::table::Witness;
 use unanimo_core::{
     Branch, BranchEffect, BranchInput, BranchPhase, Finish, Members, Operation, PrepareRequest, RequestHash,
-    Resolution, Timestamp, TransactionId, Vote,
+    Resolution, SharedPromise, Timestamp, TransactionId, Vote,
 };
 
 const NOW: Timestamp = Timestamp::from_unix_ms(1);
@@ -31,10 +31,11 @@ fn preparing() -> Branch {
 }
 
 fn promised(request_hash: RequestHash) -> BranchInput {
-    BranchInput::Resolved(Resolution::Promised {
-        promise: request(request_hash).into_promise(Bytes::new(), NOW),
+    BranchInput::Resolved(Resolution::Promised(Box::new(SharedPromise {
+        prepared: request(request_hash).into_promise(Bytes::new(), NOW),
         witness: Witness::default(),
-    })
+        identity: None,
+    })))
 }
 
 fn votes(effects: &[BranchEffect]) -> Vec<bool> {

@@ -320,6 +320,8 @@ pub(crate) enum Refusal {
     Premature { max: Duration },
     /// The vote or acknowledgement is pending.
     StillPending,
+    /// The branch or the message predates the replacement of a lost cluster.
+    ClusterReplaced,
     /// The decision waits for an operator.
     SetAside,
 }
@@ -383,6 +385,11 @@ impl From<Refusal> for Status {
             Refusal::SetAside => refusal(
                 ErrorReason::BadState,
                 "the decision is recorded, but the service's resource manager cannot apply it; the branch waits for an operator",
+            ),
+            // Without a reason the coordinator would fail over, as if the process were down.
+            Refusal::ClusterReplaced => refusal(
+                ErrorReason::OutcomeUnknown,
+                "the cluster was replaced during the transaction, so the participant has to check its branch again; retry",
             ),
             Refusal::StillPending => Self::unavailable(
                 "timed out waiting for the vote or acknowledgement; the branch may be in progress, retry",

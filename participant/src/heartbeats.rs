@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use tokio::sync::{Notify, oneshot};
 use tokio::time::timeout;
-use unanimo_proto::identity::IdentityHeader;
 
 use crate::branch::{Branches, Dependencies};
 use crate::lifecycle::Lifecycle;
@@ -22,7 +21,6 @@ pub(crate) struct Heartbeats {
     options: Arc<ParticipantOptions>,
     supervisor: Arc<CallSupervisor>,
     branches: Arc<Branches>,
-    identity: IdentityHeader,
     lifecycle: Arc<Lifecycle>,
     /// Locked during each heartbeat, so that none reaches the database after the process has left.
     status: tokio::sync::Mutex<HeartbeatStatus>,
@@ -43,11 +41,7 @@ enum HeartbeatStatus {
 
 impl Heartbeats {
     /// None for a participant with a data folder.
-    pub(crate) fn new(
-        branches: &Arc<Branches>,
-        dependencies: &Dependencies,
-        identity: &IdentityHeader,
-    ) -> Option<Self> {
+    pub(crate) fn new(branches: &Arc<Branches>, dependencies: &Dependencies) -> Option<Self> {
         let shared = dependencies.calls.shared().cloned()?;
         dependencies.lifecycle.set_ready(false);
         Some(Self {
@@ -55,7 +49,6 @@ impl Heartbeats {
             options: Arc::clone(&dependencies.options),
             supervisor: Arc::clone(&dependencies.supervisor),
             branches: Arc::clone(branches),
-            identity: identity.clone(),
             lifecycle: Arc::clone(&dependencies.lifecycle),
             status: tokio::sync::Mutex::new(HeartbeatStatus::Succeeding),
             waiters: Mutex::default(),
@@ -147,10 +140,6 @@ impl Heartbeats {
             );
         }
         self.branches.raise_watermark(state.closed);
-        if state.identity.is_some() && state.identity != self.identity.known() {
-            self.branches.mark_promises_outdated();
-            self.identity.set(state.identity);
-        }
         if state.is_confirmed && !self.lifecycle.is_registered() {
             tracing::info!(%participant, %generation, "registered");
             self.lifecycle.register();

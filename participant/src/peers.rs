@@ -1,20 +1,44 @@
 //! Calls between the processes of one participant: a branch that holds work belongs to the process with its database connection.
 
+mod peer_list;
+
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
+use futures::future::join_all;
+use tokio::time::timeout;
 use tonic::transport::Channel;
+use tonic::{Request, Status};
 use unanimo_core::{BranchInput, ClusterId, ParticipantId, TransactionId, Vote};
+use unanimo_proto::identity::{IdentityHeader, add_cluster_identity};
 use unanimo_proto::transport::{Clock, Connector, MAX_MESSAGE_BYTES};
+use unanimo_proto::v1::GetBranchRequest;
+use unanimo_proto::v1::branch_status::State;
 use unanimo_proto::v1::participant_client::ParticipantClient;
 use unanimo_proto::{
     AbortMessage, ParticipantAnswer, ParticipantReply, PrepareMessage, PrepareVote, describe,
 };
 
+use self::peer_list::PeerList;
 use crate::failure_log::FailureLog;
+use crate::shared_journal::SharedState;
 
 /// Maximum number of cached channels. A full cache is cleared, because some channels lead to processes that have died.
 const MAX_CHANNELS: usize = 64;
+
+/// Timeout of a query for a branch. The caller retries with a new list of processes, because this one may have died.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Whether another process has received a decision that it has not finished applying.
+pub(crate) enum UnappliedDecision {
+    /// No process has one, and all refuse further messages of the lost cluster.
+    None,
+    /// The process at this address is applying one.
+    At(String),
+    /// A process has not answered conclusively, or may be unlisted.
+    Unknown,
+}
 
 /// The answer of another process.
 pub(crate) enum PeerAnswer {
@@ -26,10 +50,12 @@ pub(crate) enum PeerAnswer {
 
 pub(crate) struct Peers {
     cluster: ClusterId,
+    identity: IdentityHeader,
     participant: ParticipantId,
     connector: Arc<dyn Connector>,
     clock: Arc<dyn Clock>,
     channels: Mutex<HashMap<String, Channel>>,
+    list: Mutex<PeerList>,
     failures: FailureLog,
 }
 
@@ -49,16 +75,19 @@ impl Drop for EvictionGuard<'_> {
 impl Peers {
     pub(crate) fn new(
         cluster: ClusterId,
+        identity: IdentityHeader,
         participant: ParticipantId,
         connector: Arc<dyn Connector>,
         clock: Arc<dyn Clock>,
     ) -> Self {
         Self {
             cluster,
+            identity,
             participant,
             connector,
             clock,
             channels: Mutex::default(),
+            list: Mutex::default(),
             failures: FailureLog::default(),
         }
     }
@@ -86,7 +115,10 @@ impl Peers {
                     watermark: None,
                 };
                 let voted = self
-                    .evict_if_cancelled(address, client.prepare(message.to_wire(&self.cluster)))
+                    .evict_if_cancelled(
+                        address,
+                        client.prepare(self.request(message.to_wire(&self.cluster))),
+                    )
                     .await;
                 voted.map(|vote| ParticipantAnswer::of_vote(vote.into_inner(), transaction))
             }
@@ -98,7 +130,10 @@ impl Peers {
                     watermark: None,
                 };
                 let aborted = self
-                    .evict_if_cancelled(address, client.abort(message.to_wire(&self.cluster)))
+                    .evict_if_cancelled(
+                        address,
+                        client.abort(self.request(message.to_wire(&self.cluster))),
+                    )
                     .await;
                 aborted.map(|reply| ParticipantAnswer::of_abort(reply.into_inner(), transaction))
             }
@@ -129,6 +164,75 @@ impl Peers {
         }
     }
 
+    /// Updates the list of the other processes.
+    pub(crate) fn note_heartbeat(&self, state: &SharedState, own_address: &str) {
+        let others = state.addresses.iter().filter(|address| *address != own_address);
+        self.list()
+            .note_heartbeat(state.witness.generation, others.cloned().collect());
+    }
+
+    /// Asks all other processes for a lost cluster's decision. Each answers only once it has adopted the same cluster as this one.
+    pub(crate) async fn find_decision(&self, transaction: TransactionId) -> UnappliedDecision {
+        let Some(addresses) = self.list().complete() else {
+            if let Some(omitted) = self.failures.admit() {
+                tracing::warn!(
+                    %transaction, omitted,
+                    "vote delayed until the list of the participant's processes is stable; if this lasts, check the database's latency"
+                );
+            }
+            return UnappliedDecision::Unknown;
+        };
+        let queries = addresses
+            .iter()
+            .map(|address| self.query_branch(address, transaction));
+        let mut found = UnappliedDecision::None;
+        for (address, state) in addresses.iter().zip(join_all(queries).await) {
+            match state {
+                Ok(State::Applying | State::SetAside) => return UnappliedDecision::At(address.clone()),
+                Ok(State::Unknown | State::Joined | State::Promised | State::Finished) => {}
+                // An Abort may be waiting for the end of the operation.
+                Ok(State::Executing | State::Unspecified) => found = UnappliedDecision::Unknown,
+                Err(error) => {
+                    if let Some(omitted) = self.failures.admit() {
+                        tracing::warn!(
+                            %transaction, address, error = describe(&error), omitted,
+                            "cannot ask another process of the participant for the lost cluster's decision; if this lasts, stop it"
+                        );
+                    }
+                    found = UnappliedDecision::Unknown;
+                }
+            }
+        }
+        found
+    }
+
+    async fn query_branch(&self, address: &str, transaction: TransactionId) -> Result<State, Status> {
+        let channel = self.channel(address);
+        let mut client =
+            ParticipantClient::new(channel.ok_or_else(|| Status::unavailable("malformed address"))?);
+        let request = self.request(GetBranchRequest {
+            cluster: self.cluster.as_str().into(),
+            transaction: transaction.into(),
+            participant: self.participant.as_str().into(),
+        });
+        let reply = timeout(
+            QUERY_TIMEOUT,
+            self.evict_if_cancelled(address, client.get_branch(request)),
+        )
+        .await;
+        let reply = reply.map_err(|_| Status::deadline_exceeded("the query timed out"))??;
+        Ok(reply.into_inner().branch.unwrap_or_default().state())
+    }
+
+    /// A request that a process refuses if it belongs to another cluster than this one.
+    fn request<M>(&self, message: M) -> Request<M> {
+        let mut request = Request::new(message);
+        if let Some(identity) = self.identity.known() {
+            add_cluster_identity(request.metadata_mut(), identity);
+        }
+        request
+    }
+
     async fn evict_if_cancelled<T>(&self, address: &str, call: impl Future<Output = T>) -> T {
         let guard = EvictionGuard { peers: self, address };
         let reply = call.await;
@@ -150,6 +254,10 @@ impl Peers {
         }
         channels.insert(address.to_owned(), channel.clone());
         Some(channel)
+    }
+
+    fn list(&self) -> MutexGuard<'_, PeerList> {
+        self.list.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn channels(&self) -> MutexGuard<'_, HashMap<String, Channel>> {

@@ -46,8 +46,8 @@ pub trait SharedJournal: Send + Sync + 'static {
     fn leave(&self) -> JournalFuture<'_, ()>;
 
     /// Announces that the operation of a one-shot transaction runs next, and that [`promise`](Self::promise) follows if it votes Yes. The
-    /// journal may write `record` while it holds the branch's lock, and then ignore the record of that `promise`: they differ only in their
-    /// timestamps. The default does nothing.
+    /// journal may write `record` while it holds the branch's lock, and then ignore the record of that `promise`: either one is valid.
+    /// The default does nothing.
     fn announce(&self, transaction: TransactionId, request: RequestHash, record: &dyn Fn() -> Bytes) {
         let _ = (transaction, request, record);
     }
@@ -114,7 +114,8 @@ pub struct SharedState {
     pub identity: Option<ClusterIdentity>,
     /// The watermark: transactions below this id are closed.
     pub closed: Option<TransactionId>,
-    /// The addresses of all live processes, sorted.
+    /// The addresses of all live processes, sorted. Read no earlier than `identity`, because an unlisted process is not asked for the
+    /// decisions of a lost cluster.
     pub addresses: Vec<String>,
 }
 
@@ -163,7 +164,8 @@ pub enum Lookup {
         /// Hash of the committed request.
         request: RequestHash,
     },
-    /// The transaction is closed. If it was committed, the journal has forgotten that. Takes precedence over [`Held`](Self::Held).
+    /// The transaction is closed. If it was committed, the journal has forgotten that. Unless the transaction has a record, this
+    /// takes precedence over [`Held`](Self::Held).
     Closed {
         /// The watermark: all transactions with smaller ids are closed.
         below: TransactionId,

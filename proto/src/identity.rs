@@ -68,6 +68,11 @@ impl IdentityHeader {
         known.as_ref().map(|(identity, _)| *identity)
     }
 
+    /// Whether another identity has replaced the one that was [known](Self::known) earlier.
+    pub fn has_replaced(&self, earlier: Option<ClusterIdentity>) -> bool {
+        earlier.is_some() && earlier != self.known()
+    }
+
     /// Adds the header to one call.
     pub fn add_to(&self, metadata: &mut MetadataMap) {
         let known = self.known.read().unwrap_or_else(PoisonError::into_inner);
@@ -84,7 +89,7 @@ impl Interceptor for IdentityHeader {
     }
 }
 
-/// Adds the identity of the caller's cluster to one call between its nodes.
+/// Adds the identity of the caller's cluster to one call between its nodes, or between the processes of a participant.
 pub fn add_cluster_identity(metadata: &mut MetadataMap, identity: ClusterIdentity) {
     // Hexadecimal digits are a valid header value.
     if let Ok(value) = identity.to_string().parse() {

@@ -3,6 +3,7 @@
 
 mod audit;
 mod bookmark;
+mod participant;
 mod revocation;
 mod settings;
 
@@ -10,29 +11,31 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use prost::Message as _;
-use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint, key_len};
 use thiserror::Error;
 use unanimo_core::table::{
     Addresses, Binding, Command, DecisionRecord, Horizon, KeySlot, Proposal, RegistryEntry, Witness,
 };
 
 use unanimo_core::{
-    AbortReason, Branch, BranchPhase, ClientId, ClusterId, Decision, Finish, Generation, IdempotencyKey,
-    ParticipantId, Position, Prepared, Record, Timestamp, TransactionId,
+    AbortReason, ClientId, Decision, Generation, IdempotencyKey, ParticipantId, Position, Timestamp,
+    TransactionId,
 };
 
 use crate::MalformedMessage;
 use crate::convert::{
-    addresses_to_wire, decode_members, decode_names, encode_keys, encode_members, hash_from_wire,
-    hash_to_wire, members_to_wire, names_from_wire, participant_from_wire,
+    addresses_to_wire, decode_names, encode_keys, encode_members, hash_from_wire, hash_to_wire,
+    members_to_wire, names_from_wire, participant_from_wire,
 };
 use crate::internal as disk;
 use audit::{audit_entry_from_disk, audit_entry_to_disk};
 pub use audit::{decode_audit_entry, encode_audit_entry};
 pub use bookmark::{Bookmark, Extent, decode_bookmark, encode_bookmark};
+pub use participant::{
+    decode_finished_branch, decode_participant_record, decode_shared_promise, encode_finished_branch,
+    encode_participant_record, encode_shared_promise,
+};
 pub use revocation::{decode_revocation, encode_revocation};
 use revocation::{revocation_from_disk, revocation_to_disk};
-use settings::{optional_identity_from_disk, optional_identity_to_disk};
 pub use settings::{settings_from_disk, settings_to_disk};
 
 /// A record that this version cannot read.
@@ -411,181 +414,4 @@ fn command_from_disk(command: disk::Command) -> Result<Command, MalformedMessage
             Command::Revoke { serial, revocation }
         }
     })
-}
-
-/// Encodes a record of a participant's journal. Started and Closed records name the journal's owner.
-pub fn encode_participant_record(participant: &ParticipantId, record: &Record) -> Bytes {
-    use disk::participant_record as on_disk;
-    let kind = match record {
-        Record::Started { cluster, generation } => on_disk::Record::Started(on_disk::Started {
-            cluster: cluster.as_str().into(),
-            generation: generation.0,
-            participant: participant.as_str().into(),
-        }),
-        Record::Registered { generation, identity } => on_disk::Record::Registered(on_disk::Registered {
-            generation: generation.0,
-            identity: optional_identity_to_disk(*identity),
-        }),
-        Record::Closed {
-            cluster,
-            generation,
-            identity,
-            below,
-        } => on_disk::Record::Closed(on_disk::Closed {
-            identity: optional_identity_to_disk(*identity),
-            cluster: cluster.as_str().into(),
-            generation: generation.0,
-            participant: participant.as_str().into(),
-            below: transaction_to_disk(*below),
-        }),
-        // Prepared and Committed records are on the hot path, so they are encoded by hand, without copying their fields.
-        Record::Prepared(transaction, prepared) => {
-            let fields = [
-                Field::Bytes(&transaction.as_u128().to_be_bytes()),
-                Field::Bytes(prepared.cluster.as_str().as_bytes()),
-                Field::Bytes(&encode_members(&prepared.members)),
-                Field::Bytes(prepared.request_hash.as_bytes()),
-                Field::Bytes(&prepared.redo),
-                Field::Number(prepared.deadline.unix_ms()),
-                Field::Number(prepared.prepared_at.unix_ms()),
-            ];
-            return encode_fields(7, &fields);
-        }
-        Record::Committed {
-            transaction,
-            request_hash,
-        } => {
-            let id = transaction.as_u128().to_be_bytes();
-            return encode_fields(3, &[Field::Bytes(&id), Field::Bytes(request_hash.as_bytes())]);
-        }
-        Record::Aborted { transaction, reason } => on_disk::Record::Aborted(on_disk::Aborted {
-            transaction: transaction_to_disk(*transaction),
-            reason: reason.clone(),
-        }),
-    };
-    disk::ParticipantRecord { record: Some(kind) }
-        .encode_to_vec()
-        .into()
-}
-
-/// A field of a record.
-enum Field<'a> {
-    /// Bytes, text, or another message.
-    Bytes(&'a [u8]),
-    Number(u64),
-}
-
-/// Encodes a `ParticipantRecord` by hand. `kind` is the field number of its `oneof` variant, and `fields` are numbered from 1.
-fn encode_fields(kind: u32, fields: &[Field<'_>]) -> Bytes {
-    let numbered = || (1..).zip(fields);
-    let length = |(number, field): (u32, &Field<'_>)| {
-        let value = match field {
-            Field::Bytes(bytes) => encoded_len_varint(bytes.len() as u64) + bytes.len(),
-            Field::Number(value) => encoded_len_varint(*value),
-        };
-        key_len(number) + value
-    };
-    let length: usize = numbered().map(length).sum();
-    let mut record = Vec::with_capacity(key_len(kind) + encoded_len_varint(length as u64) + length);
-    encode_key(kind, WireType::LengthDelimited, &mut record);
-    encode_varint(length as u64, &mut record);
-    for (number, field) in numbered() {
-        match field {
-            Field::Bytes(bytes) => {
-                encode_key(number, WireType::LengthDelimited, &mut record);
-                encode_varint(bytes.len() as u64, &mut record);
-                record.extend_from_slice(bytes);
-            }
-            Field::Number(value) => {
-                encode_key(number, WireType::Varint, &mut record);
-                encode_varint(*value, &mut record);
-            }
-        }
-    }
-    record.into()
-}
-
-/// Decodes a record of a participant's journal. For a Started or Closed record, also returns the journal's owner.
-pub fn decode_participant_record(bytes: &[u8]) -> Result<(Option<ParticipantId>, Record), UnreadableRecord> {
-    use disk::participant_record as on_disk;
-    let record = disk::ParticipantRecord::decode(bytes)?;
-    let record = match record.record.ok_or(missing("record"))? {
-        on_disk::Record::Started(started) => {
-            let owner = participant_from_wire(&started.participant)?;
-            let cluster = ClusterId::new(&started.cluster).map_err(MalformedMessage::from)?;
-            let record = Record::Started {
-                cluster,
-                generation: Generation(started.generation),
-            };
-            return Ok((Some(owner), record));
-        }
-        on_disk::Record::Registered(registered) => Record::Registered {
-            generation: Generation(registered.generation),
-            identity: optional_identity_from_disk("identity", &registered.identity)?,
-        },
-        on_disk::Record::Closed(closed) => {
-            let owner = participant_from_wire(&closed.participant)?;
-            let record = Record::Closed {
-                cluster: ClusterId::new(&closed.cluster).map_err(MalformedMessage::from)?,
-                generation: Generation(closed.generation),
-                identity: optional_identity_from_disk("identity", &closed.identity)?,
-                below: transaction_from_disk(&closed.below)?,
-            };
-            return Ok((Some(owner), record));
-        }
-        on_disk::Record::Prepared(prepared) => Record::Prepared(
-            transaction_from_disk(&prepared.transaction)?,
-            Prepared {
-                cluster: ClusterId::new(&prepared.cluster).map_err(MalformedMessage::from)?,
-                members: decode_members("members", prepared.members.as_ref())?,
-                request_hash: hash_from_wire(&prepared.request_hash)?,
-                redo: prepared.redo,
-                deadline: Timestamp::from_unix_ms(prepared.deadline_unix_ms),
-                prepared_at: Timestamp::from_unix_ms(prepared.prepared_at_unix_ms),
-            },
-        ),
-        on_disk::Record::Committed(committed) => Record::Committed {
-            transaction: transaction_from_disk(&committed.transaction)?,
-            request_hash: hash_from_wire(&committed.request_hash)?,
-        },
-        on_disk::Record::Aborted(aborted) => Record::Aborted {
-            transaction: transaction_from_disk(&aborted.transaction)?,
-            reason: aborted.reason,
-        },
-    };
-    Ok((None, record))
-}
-
-/// Encodes a finished branch for the branch table; none if the branch is not finished, or read-only.
-pub fn encode_finished_branch(branch: &Branch) -> Option<Vec<u8>> {
-    use disk::finished_branch as on_disk;
-    let BranchPhase::Finished(finish) = branch.phase() else {
-        return None;
-    };
-    let finish = match finish {
-        Finish::Committed { request_hash } => on_disk::Finish::Committed(on_disk::Committed {
-            request_hash: hash_to_wire(*request_hash),
-        }),
-        Finish::Aborted { reason } => on_disk::Finish::Aborted(on_disk::Aborted {
-            reason: reason.clone(),
-        }),
-        // Read-only votes are kept in memory only: losing one costs at most an abort.
-        Finish::ReadOnly { .. } => return None,
-    };
-    Some(disk::FinishedBranch { finish: Some(finish) }.encode_to_vec())
-}
-
-/// Decodes a finished branch of the branch table.
-pub fn decode_finished_branch(transaction: TransactionId, bytes: &[u8]) -> Result<Branch, UnreadableRecord> {
-    use disk::finished_branch as on_disk;
-    let branch = disk::FinishedBranch::decode(bytes)?;
-    let finish = match branch.finish.ok_or(missing("finish"))? {
-        on_disk::Finish::Committed(committed) => Finish::Committed {
-            request_hash: hash_from_wire(&committed.request_hash)?,
-        },
-        on_disk::Finish::Aborted(aborted) => Finish::Aborted {
-            reason: aborted.reason,
-        },
-    };
-    Ok(Branch::finished(transaction, finish))
 }

@@ -116,9 +116,9 @@ pub(super) fn handle_resolution(
             let reply = smallvec![BranchEffect::AnswerPendingJoin(refused(&reason))];
             return release(transaction, Work::Held { redo }, &reason, reply);
         }
-        (Resolution::Promised { promise, .. }, _) => {
+        (Resolution::Promised(promise), _) => {
             let reply = smallvec![BranchEffect::AnswerPendingJoin(refused(COMMITTING))];
-            return (Phase::Prepared(promise), reply);
+            return (Phase::Prepared(promise.prepared), reply);
         }
         (Resolution::Committed { request_hash }, _) => {
             let reply = smallvec![BranchEffect::AnswerPendingJoin(refused(COMMITTING))];
@@ -147,7 +147,7 @@ pub(super) fn handle_interrupted_resolution(
         Resolution::Yes { redo } | Resolution::NoWithHolds { redo, .. } => Work::Held { redo },
         Resolution::ReadOnly | Resolution::No { .. } => done.unwrap_or(Work::Read),
         // Only a decision releases a promise (R3). If an Abort interrupted the operation, the coordinator redelivers the Abort.
-        Resolution::Promised { promise, .. } => return (Phase::Prepared(promise), BranchEffects::new()),
+        Resolution::Promised(promise) => return (Phase::Prepared(promise.prepared), BranchEffects::new()),
         Resolution::Committed { request_hash } => {
             return (
                 Phase::Finished(super::Finish::Committed { request_hash }),
@@ -209,11 +209,11 @@ pub(super) fn abort(transaction: TransactionId, work: Work) -> Transition {
     }
 }
 
-/// The deadline has passed. Work that is not promised is released without an inquiry.
-pub(super) fn handle_deadline(transaction: TransactionId, phase: Phase) -> Transition {
+/// Releases joined work. It is not promised, so no inquiry is needed.
+pub(super) fn abandon(transaction: TransactionId, phase: Phase, reason: &str) -> Transition {
     match phase {
-        Phase::Joining { done, .. } => interrupt(done, EXPIRED, BranchEffects::new()),
-        Phase::Joined { work, .. } => release(transaction, work, EXPIRED, BranchEffects::new()),
+        Phase::Joining { done, .. } => interrupt(done, reason, BranchEffects::new()),
+        Phase::Joined { work, .. } => release(transaction, work, reason, BranchEffects::new()),
         phase @ (Phase::Unknown
         | Phase::Preparing(_)
         | Phase::Cancelling

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 
 use crate::mutants::{self, Mutant};
-use crate::table::Witness;
+use crate::table::{ClusterIdentity, Witness};
 use crate::{
     ClusterId, Decision, IgnoreReason, Members, Operation, Prepared, Record, RequestHash, Timestamp,
     Violation, Vote,
@@ -68,6 +68,17 @@ impl PrepareRequest {
     }
 }
 
+/// A promise in a journal that several processes of the participant share.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct SharedPromise {
+    /// The content of the record.
+    pub prepared: Prepared,
+    /// The position of the record.
+    pub witness: Witness,
+    /// The cluster to which the promise was made.
+    pub identity: Option<ClusterIdentity>,
+}
+
 /// The answer of the resource manager to an operation, or to the request for its vote.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Resolution {
@@ -92,12 +103,7 @@ pub enum Resolution {
     },
     /// The promise is durable in a journal that several processes of the participant share. Another process may have sent the Yes, so only
     /// the decision releases the promise (R3).
-    Promised {
-        /// The promise as the shared journal records it.
-        promise: Prepared,
-        /// The position of the record in the shared journal.
-        witness: Witness,
-    },
+    Promised(Box<SharedPromise>),
     /// Another process of the participant has committed the transaction.
     Committed {
         /// Hash of the committed request.
@@ -112,6 +118,8 @@ pub enum BranchInput {
     Join(JoinRequest),
     /// The deadline of joined work has passed.
     DeadlinePassed,
+    /// Joined work can never be promised, because the shared journal has a promise or commit of the transaction, or has closed it.
+    Superseded,
     /// A coordinator requests the vote.
     Prepare(PrepareRequest),
     /// The resource manager has finished the operation, or has voted.

@@ -20,6 +20,7 @@ pub fn may_contradict_peer(branch: &Branch, input: &BranchInput, now: Timestamp)
         }
         BranchInput::Join(_)
         | BranchInput::DeadlinePassed
+        | BranchInput::Superseded
         | BranchInput::Resolved(_)
         | BranchInput::Recorded
         | BranchInput::Answered { .. }

@@ -108,7 +108,8 @@ impl Watermark {
                 | BranchInput::Answered { .. }
                 | BranchInput::Applied
                 | BranchInput::TimerFired
-                | BranchInput::DeadlinePassed,
+                | BranchInput::DeadlinePassed
+                | BranchInput::Superseded,
             )
             | (Age::Open, _) => Admission::Step,
         }

@@ -5,6 +5,7 @@ pub(crate) const NEVER_SAW: &str = "this participant never saw its operation";
 pub(crate) const TOO_LATE: &str = "the deadline passed before the participant could promise";
 pub(crate) const EXPIRED: &str =
     "the deadline passed before the commit was requested, or the participant shut down";
+pub(crate) const SUPERSEDED: &str = "this participant has already promised or finished the transaction";
 /// Part of the protocol: a cluster that replaces a lost one recognises this text.
 pub(crate) const OTHER_REQUEST: &str = "the transaction id belongs to another request";
 

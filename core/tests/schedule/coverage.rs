@@ -187,7 +187,7 @@ impl Coverage {
                 Resolution::ReadOnly => self.increment("join: without changes by the vote"),
                 Resolution::Yes { .. }
                 | Resolution::No { .. }
-                | Resolution::Promised { .. }
+                | Resolution::Promised(_)
                 | Resolution::Committed { .. } => {}
             },
             Event::BranchIgnored {

@@ -67,7 +67,7 @@ impl fmt::Display for WorkResult {
             Self::Resolved(Resolution::ReadOnly) => f.write_str("ReadOnly"),
             Self::Resolved(Resolution::No { reason }) => write!(f, "No({reason})"),
             Self::Resolved(Resolution::NoWithHolds { reason, .. }) => write!(f, "No({reason}), with holds"),
-            Self::Resolved(Resolution::Promised { .. } | Resolution::Committed { .. }) => {
+            Self::Resolved(Resolution::Promised(_) | Resolution::Committed { .. }) => {
                 f.write_str("done by another process")
             }
             Self::Committed => f.write_str("done"),

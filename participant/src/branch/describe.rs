@@ -1,4 +1,4 @@
-//! Describes a branch for operators.
+//! Describes a branch, for operators and for other processes of the participant.
 
 use std::time::Duration;
 

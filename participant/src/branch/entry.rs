@@ -8,7 +8,7 @@ use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
-use unanimo_core::table::Witness;
+use unanimo_core::table::{ClusterIdentity, Witness};
 use unanimo_core::{Branch, BranchInput, BranchPhase, JoinAnswer, Record, Timestamp};
 use unanimo_proto::{Inquiry, PrepareVote};
 
@@ -24,6 +24,8 @@ pub(crate) struct Entry {
     pub(crate) branch: Branch,
     /// Generation and position of its Prepared record, if this process knows them.
     pub(crate) promised_at: Option<Witness>,
+    /// With a shared journal: the only cluster whose decision on the promise another process may be applying.
+    pub(crate) promised_to: Option<ClusterIdentity>,
     /// The sync of the shared journal that covers its commit, if this process has performed that sync.
     pub(crate) synced_at: Option<Witness>,
     /// Whether the branch table has the branch, so that the entry can be evicted.
@@ -67,6 +69,7 @@ impl Entry {
         Self {
             branch,
             promised_at: None,
+            promised_to: None,
             synced_at: None,
             is_stored,
             votes: Waiters::new(),

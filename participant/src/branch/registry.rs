@@ -201,7 +201,7 @@ impl Branches {
         let transaction = entry.branch.transaction();
         if matches!(entry.branch.phase(), BranchPhase::Unknown) {
             let durable = || self.positions.closed_below();
-            match self.watermark.admit(transaction, &input, durable) {
+            match self.watermark.admit(transaction, &input, now, durable) {
                 Admission::Step => {}
                 Admission::Acknowledge => {
                     self.counters.duplicates.increment();
@@ -295,7 +295,9 @@ impl Branches {
         let was_in_flight = reserved || entry.branch.is_in_flight();
         let (was_in_doubt, was_finished) = (entry.prepared_at(), entry.branch.is_finished());
         match &input {
-            BranchInput::Resolved(Resolution::Promised { witness, .. }) => entry.promised_at = Some(*witness),
+            BranchInput::Resolved(Resolution::Promised(promise)) => {
+                (entry.promised_at, entry.promised_to) = (Some(promise.witness), promise.identity);
+            }
             // The shared journal has the commit, and no record will follow.
             BranchInput::Resolved(Resolution::Committed { .. }) => entry.is_stored = true,
             _ => {}
@@ -490,18 +492,6 @@ impl Branches {
             shard.insert(transaction, Box::new(entry));
         }
         None
-    }
-
-    /// Marks every promise as outdated, so that it is read from the shared journal again before its vote is repeated. Called when a new
-    /// cluster replaces a lost one: another process may know a decision that the new cluster lacks, and this process must not vote without
-    /// knowing that decision.
-    pub(crate) fn mark_promises_outdated(&self) {
-        for mut shard in self.shards.each() {
-            let promises = shard
-                .values_mut()
-                .filter(|entry| entry.branch.in_doubt().is_some());
-            promises.for_each(|entry| entry.promised_at = None);
-        }
     }
 
     /// Fails all pending calls after the participant has stopped.

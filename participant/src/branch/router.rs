@@ -75,7 +75,7 @@ impl MessageRouter {
         self.set_aside.settle_delivered(transaction, decision).await
     }
 
-    /// The state of a branch, for an operator.
+    /// The state of a branch in this process.
     pub(crate) async fn describe(&self, transaction: TransactionId) -> v1::BranchStatus {
         describe(&self.branches, &self.calls, &self.stuck, transaction).await
     }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use unanimo_client::{CallError, Client};
 use unanimo_core::{BranchInput, TransactionId};
+use unanimo_proto::identity::IdentityHeader;
 use unanimo_proto::{ErrorReason, Inquiry, InquiryAnswer};
 
 use crate::ParticipantOptions;
@@ -24,6 +25,7 @@ const MAX_REFUSED_BACKOFF: Duration = Duration::from_secs(30);
 
 pub(crate) struct Inquirer {
     pub(crate) client: Client,
+    pub(crate) identity: IdentityHeader,
     pub(crate) options: Arc<ParticipantOptions>,
     pub(crate) branches: Arc<Branches>,
     pub(crate) in_doubt: Arc<BranchesInDoubt>,
@@ -92,10 +94,15 @@ impl Inquirer {
     async fn ask(&self, batch: &[Inquiry]) -> Result<bool, CallError> {
         self.counters.inquiry_calls.increment();
         self.counters.inquiries.add(batch.len() as u64);
+        let identity = self.identity.known();
         let answers = self
             .client
             .inquire(&self.options.name, batch.to_vec(), CALL_TIMEOUT)
             .await?;
+        // The answers may be a lost cluster's, and the participant may have reported to its successor that it knows no decision.
+        if self.identity.has_replaced(identity) {
+            return Ok(false);
+        }
         let mut decided = false;
         for (transaction, answer) in answers {
             // An unsolicited answer is ignored, because the request that it concerns is unknown.

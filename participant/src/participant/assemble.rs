@@ -105,14 +105,14 @@ impl Assembly {
             ),
             None => {}
         }
-        let shared_calls = shared_calls(&options, &parts, manager.as_ref());
+        let identity = IdentityHeader::of(Caller::Participant);
+        let shared_calls = shared_calls(&options, &parts, manager.as_ref(), &identity);
         if shared_calls.is_some() && address.is_unspecified() {
             let address = options.address;
             return Err(StartError::NoHost { address });
         }
         let client_options =
             ClientOptions::new(options.cluster.clone(), options.coordinators.iter().cloned());
-        let identity = IdentityHeader::of(Caller::Participant);
         Ok(Self {
             client: Client::of_participant(client_options, parts.connector.as_ref(), identity.clone())?,
             jitter: Arc::new(Jitter::new(parts.seed)),
@@ -217,7 +217,7 @@ impl Assembly {
         let dependencies = self.build_dependencies(&mut storage);
         let branches = Arc::new(Branches::new(&dependencies));
         let shared_branches = SharedBranches::new(&branches, &dependencies).map(Arc::new);
-        let heartbeats = Heartbeats::new(&branches, &dependencies, &self.identity).map(Arc::new);
+        let heartbeats = Heartbeats::new(&branches, &dependencies).map(Arc::new);
         let set_aside = SetAsideBranches::new(&branches, &dependencies);
         let commit_syncer = Arc::new(CommitSyncer::new(&branches, &dependencies));
         spawn_tasks(&branches, &dependencies, self.parts.writing);
@@ -280,6 +280,7 @@ fn shared_calls(
     options: &ParticipantOptions,
     parts: &Parts,
     manager: &dyn AnyResourceManager,
+    identity: &IdentityHeader,
 ) -> Option<Arc<SharedCalls>> {
     // The options, not `parts`, determine whether the journal is shared, because a simulation injects its own parts.
     if options.has_folder() {
@@ -288,8 +289,14 @@ fn shared_calls(
     let journal = manager.shared_journal()?;
     let (name, clock) = (options.name.clone(), Arc::clone(&parts.clock));
     let (cluster, connector) = (options.cluster.clone(), Arc::clone(&parts.connector));
-    let peers = Peers::new(cluster, name, connector, Arc::clone(&clock));
-    Some(Arc::new(SharedCalls::new(journal, peers, options, clock)))
+    let peers = Peers::new(cluster, identity.clone(), name, connector, Arc::clone(&clock));
+    Some(Arc::new(SharedCalls::new(
+        journal,
+        peers,
+        options,
+        clock,
+        identity.clone(),
+    )))
 }
 
 fn check_certificate(options: &ParticipantOptions, credentials: &Credentials) -> Result<(), StartError> {

@@ -104,6 +104,7 @@ impl Participant {
             &inner.lifecycle,
             Inquirer {
                 client: inner.client.clone(),
+                identity: inner.identity.clone(),
                 options: Arc::clone(&inner.options),
                 branches: Arc::clone(&inner.branches),
                 in_doubt: Arc::clone(&inner.in_doubt),

@@ -3,8 +3,9 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use unanimo_core::participant::Watermark;
-use unanimo_core::table::Witness;
-use unanimo_core::{Generation, ParticipantId, TransactionId};
+use unanimo_core::table::{ClusterIdentity, Witness};
+use unanimo_core::{Generation, TransactionId};
+use unanimo_proto::identity::IdentityHeader;
 use unanimo_proto::transport::Clock;
 
 use crate::failure_log::FailureLog;
@@ -21,12 +22,12 @@ pub(crate) struct SharedCalls {
     pub(crate) journal: Arc<dyn SharedJournal>,
     /// The other processes.
     pub(crate) peers: Peers,
-    pub(super) participant: ParticipantId,
     /// The address of this process.
     pub(super) address: String,
     pub(super) clock: Arc<dyn Clock>,
     /// Rate-limits the logged errors, because the handler of a decision polls the journal until the promise is readable.
     pub(super) unreadable_promises: FailureLog,
+    identity: IdentityHeader,
     progress: Mutex<Progress>,
 }
 
@@ -43,14 +44,15 @@ impl SharedCalls {
         peers: Peers,
         options: &ParticipantOptions,
         clock: Arc<dyn Clock>,
+        identity: IdentityHeader,
     ) -> Self {
         Self {
             journal,
             peers,
-            participant: options.name.clone(),
             address: options.address.clone(),
             clock,
             unreadable_promises: FailureLog::default(),
+            identity,
             progress: Mutex::default(),
         }
     }
@@ -60,7 +62,7 @@ impl SharedCalls {
         self.progress().reached
     }
 
-    /// Updates the progress from the state that the processes share. True if the generation has changed.
+    /// Applies the reply to a heartbeat. True if the generation has changed.
     pub(crate) fn update_progress(&self, state: &SharedState) -> bool {
         let mut progress = self.progress();
         progress.closed = progress.closed.max(state.closed);
@@ -73,7 +75,22 @@ impl SharedCalls {
                 ..Witness::default()
             };
         }
+        // Precedes the identity, so that a new cluster never meets an older list.
+        self.peers.note_heartbeat(state, &self.address);
+        if state.identity.is_some() {
+            self.identity.set(state.identity);
+        }
         is_new
+    }
+
+    /// The cluster that the participant belongs to, if known.
+    pub(crate) fn identity(&self) -> Option<ClusterIdentity> {
+        self.identity.known()
+    }
+
+    /// Whether the participant has left this cluster for its successor.
+    pub(crate) fn is_replaced(&self, cluster: Option<ClusterIdentity>) -> bool {
+        self.identity.has_replaced(cluster)
     }
 
     /// The watermark: transactions below it are closed, and may be forgotten.

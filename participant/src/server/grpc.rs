@@ -51,7 +51,7 @@ impl Participant {
 #[derive(Clone, Copy)]
 pub(super) enum AllowedCallers {
     Nodes,
-    /// Nodes, and other processes of this participant, which forward the messages of coordinators.
+    /// Nodes, and other processes of this participant, which forward the messages of coordinators and query each other's branches.
     NodesAndProcesses,
 }
 
@@ -140,7 +140,7 @@ impl participant_server::Participant for Endpoint {
         &self,
         request: Request<v1::GetBranchRequest>,
     ) -> Result<Response<v1::GetBranchReply>, Status> {
-        self.check(&request, AllowedCallers::Nodes)?;
+        self.check(&request, AllowedCallers::NodesAndProcesses)?;
         let described = self.handlers.get_branch(request.into_inner());
         described.await.map(Response::new)
     }

@@ -232,7 +232,7 @@ impl EndpointHandlers {
         self.count_refusal(metrics::Call::Abort, aborting.await)
     }
 
-    /// Describes a branch for an operator.
+    /// Describes a branch.
     pub(crate) async fn get_branch(
         &self,
         request: v1::GetBranchRequest,

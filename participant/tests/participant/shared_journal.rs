@@ -1,6 +1,7 @@
 //! A participant whose processes share a journal, which is in memory here.
 
 mod repeated_work;
+mod restored_cluster;
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -16,7 +17,7 @@ use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
 use unanimo_core::table::{ClusterIdentity, Witness};
-use unanimo_core::{Generation, Position, PromiseState, RequestHash, Vote};
+use unanimo_core::{Generation, Position, RequestHash, Vote};
 use unanimo_participant::shared_journal::{
     CLOSED, JournalFuture, Lookup, Promise, SharedJournal, SharedState,
 };
@@ -56,6 +57,8 @@ struct Journal {
     operating: Arc<tokio::sync::Mutex<()>>,
     /// Locked to stall its aborts.
     aborting: Arc<tokio::sync::Mutex<()>>,
+    /// Locked to stall its commits.
+    committing: Arc<tokio::sync::Mutex<()>>,
     /// Whether `settle` fails.
     is_read_only: Arc<AtomicBool>,
     /// Whether `abort` reports a lost promise while the transaction has a record.
@@ -96,6 +99,7 @@ impl Journal {
             open: Vec::new(),
             operating: Arc::default(),
             aborting: Arc::default(),
+            committing: Arc::default(),
             is_read_only: Arc::default(),
             loses_aborts: false,
             has_left: Arc::default(),
@@ -252,6 +256,7 @@ impl ResourceManager for Journal {
     }
 
     async fn commit(&self, transaction: TransactionId, _: Bytes) -> Result<Durable, ResourceError> {
+        drop(self.committing.lock().await);
         let generation = self.state.lock().unwrap().witness.generation;
         self.commits.lock().unwrap().push(generation);
         match self.promises.lock().unwrap().get(&transaction) {
@@ -302,104 +307,17 @@ async fn until_refused(participant: &Participant) {
 
 /// Starts a process whose periodic re-registration is too rare to run during a test.
 async fn start(coordinator: &FakeCoordinator, journal: Journal) -> (Participant, Peer) {
-    let mut options = options(coordinator);
+    start_with(options(coordinator), journal).await
+}
+
+async fn start_with(mut options: ParticipantOptions, journal: Journal) -> (Participant, Peer) {
     options.retry_pause_max = Duration::from_secs(3600);
     options.inquiry_after = Duration::from_secs(3600);
     options.acknowledge_within = Duration::from_secs(60);
-    options.vote_margin = Duration::from_secs(60);
     let participant = Participant::start(options, journal).await.unwrap();
     eventually("registered", || participant.statistics().registered).await;
     let peer = Peer::new(&participant);
     (participant, peer)
-}
-
-/// Sends Commits with the identity of a restored cluster until the process has adopted that identity.
-async fn until_adopted(restored: ClusterIdentity, peer: &Peer) {
-    // The transaction is unknown, so the process refuses the Commit in any case. The reason shows whether the process has adopted the
-    // identity.
-    let refused = async || {
-        reason(
-            &peer
-                .commit_with_identity(restored, transaction(1))
-                .await
-                .unwrap_err(),
-        )
-    };
-    assert_eq!(refused().await, Some(ErrorReason::WrongCluster));
-    let adopted = async {
-        while refused().await == Some(ErrorReason::WrongCluster) {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-    };
-    timeout(Duration::from_secs(60), adopted).await.unwrap();
-}
-
-#[tokio::test]
-async fn processes_follow_a_restored_cluster_at_its_first_call() {
-    let coordinator = FakeCoordinator::start();
-    let [lost, restored] = [1, 2].map(ClusterIdentity::from_u128);
-    coordinator.set_identity(lost);
-    let (_participant, peer) = start(&coordinator, Journal::new()).await;
-    coordinator.set_identity(restored);
-    until_adopted(restored, &peer).await;
-}
-
-#[tokio::test]
-async fn a_restored_cluster_that_calls_just_before_a_heartbeat_is_adopted() {
-    let coordinator = FakeCoordinator::start();
-    let [lost, restored] = [1, 2].map(ClusterIdentity::from_u128);
-    coordinator.set_identity(lost);
-    let journal = Journal::new();
-    let (_participant, peer) = start(&coordinator, journal.clone()).await;
-    coordinator.set_identity(restored);
-
-    tokio::time::pause();
-    let heartbeats = || journal.heartbeats.load(Ordering::Relaxed);
-    let before = heartbeats();
-    eventually("a heartbeat", || heartbeats() > before).await;
-    // The next heartbeat is due during the backoff that follows the call.
-    tokio::time::advance(Duration::from_millis(985)).await;
-    let refused = peer.commit_with_identity(restored, transaction(1)).await;
-    assert_eq!(reason(&refused.unwrap_err()), Some(ErrorReason::WrongCluster));
-    tokio::time::resume();
-
-    let is_adopted = || journal.state.lock().unwrap().identity == Some(restored);
-    eventually("the restored cluster is adopted", is_adopted).await;
-}
-
-#[tokio::test]
-async fn a_restored_cluster_learns_decisions_that_another_process_applied() {
-    let coordinator = FakeCoordinator::start();
-    let [lost, restored] = [1, 2].map(ClusterIdentity::from_u128);
-    coordinator.set_identity(lost);
-    let journal = Journal::new();
-    let (_participant, peer) = start(&coordinator, journal.clone()).await;
-    let [in_doubt, committed, aborted] = [2, 3, 4].map(transaction);
-    let promised = (Vote::Yes, Some(PromiseState::InDoubt));
-    for promise in [in_doubt, committed, aborted] {
-        let voted = peer.prepare(promise, "x").await.unwrap();
-        assert_eq!((voted.vote, voted.promise), promised);
-    }
-    // Another process has received two decisions before the cluster was lost.
-    let request = commit_hash();
-    let ended = [
-        (committed, Lookup::Committed { request }),
-        (aborted, Lookup::Nothing),
-    ];
-    journal.promises.lock().unwrap().extend(ended);
-    coordinator.set_identity(restored);
-    until_adopted(restored, &peer).await;
-
-    let repeated = async |promise| {
-        let voted = peer.prepare_again(promise).await.unwrap();
-        (voted.vote, voted.promise)
-    };
-    assert_eq!(repeated(in_doubt).await, promised);
-    assert_eq!(
-        repeated(committed).await,
-        (Vote::Yes, Some(PromiseState::Committed))
-    );
-    assert!(matches!(repeated(aborted).await, (Vote::No { .. }, None)));
 }
 
 #[tokio::test]

@@ -13,7 +13,7 @@ use unanimo_core::{ParticipantId, TransactionId};
 use unanimo_participant::{Credentials, Participant, StartError, StopReason};
 use unanimo_proto::certificate::Certificate;
 use unanimo_proto::transport::{Connector, PlainText, TcpConnector, TlsConnector};
-use unanimo_proto::v1::{GetBranchRequest, ParticipantCalls, participant_client::ParticipantClient};
+use unanimo_proto::v1::{ParticipantCalls, participant_client::ParticipantClient};
 use unanimo_proto::{ErrorReason, definite, describe, never_sent};
 
 use crate::authority::{Authority, Validity};
@@ -110,7 +110,7 @@ async fn messages_are_accepted_from_nodes_only() {
 }
 
 #[tokio::test]
-async fn processes_of_one_participant_send_each_other_only_prepare_and_abort() {
+async fn processes_of_one_participant_cannot_send_each_other_a_commit() {
     let authority = Authority::new("authority");
     let node = Credentials::open(authority.folder("node/1")).unwrap();
     let world = World::with(FakeCoordinator::start_with(Some(node)));
@@ -124,10 +124,11 @@ async fn processes_of_one_participant_send_each_other_only_prepare_and_abort() {
     prepare(&process, &address, tx).await.unwrap();
     let client = client(&process, &address);
     let committed = call(async || client.clone().commit(Peer::commit_request(tx)).await).await;
-    let described = call(async || client.clone().get_branch(GetBranchRequest::default()).await).await;
+    let described = call(async || client.clone().get_branch(Peer::branch_request(tx)).await).await;
+    described.unwrap();
     let calls = tokio_stream::pending::<ParticipantCalls>;
     let exchanged = call(async || client.clone().exchange(calls()).await).await;
-    for refused in [committed, described, exchanged] {
+    for refused in [committed, exchanged] {
         let refused = refused.unwrap_err();
         assert_eq!(refused.code(), Code::PermissionDenied, "{refused:?}");
     }

@@ -4,10 +4,8 @@ use prost::Message as _;
 use unanimo_core::table::ClusterIdentity;
 use unanimo_core::{ClusterId, Generation, ParticipantId, Position, TransactionId};
 
-use super::{
-    UnreadableRecord, missing, optional_identity_from_disk, optional_identity_to_disk, transaction_from_disk,
-    transaction_to_disk,
-};
+use super::settings::{optional_identity_from_disk, optional_identity_to_disk};
+use super::{UnreadableRecord, missing, transaction_from_disk, transaction_to_disk};
 use crate::MalformedMessage;
 use crate::convert::participant_from_wire;
 use crate::internal as disk;

@@ -18,9 +18,9 @@ use unanimo_core::{
 use unanimo_proto::exchange::{Exchange as _, Participants};
 use unanimo_proto::storage::{
     Bookmark, Extent, decode_binding, decode_bookmark, decode_commands, decode_decision_record,
-    decode_finished_branch, decode_participant_record, decode_registration, encode_binding, encode_bookmark,
-    encode_commands, encode_decision_record, encode_finished_branch, encode_participant_record,
-    encode_registration,
+    decode_finished_branch, decode_participant_record, decode_registration, decode_shared_promise,
+    encode_binding, encode_bookmark, encode_commands, encode_decision_record, encode_finished_branch,
+    encode_participant_record, encode_registration, encode_shared_promise,
 };
 use unanimo_proto::{
     AbortMessage, CommitMessage, ErrorReason, Inquiry, InquiryAnswer, MalformedMessage, Outcome,
@@ -411,6 +411,21 @@ proptest! {
         let (found, read) = decode_participant_record(&encode_participant_record(&owner, &record)).unwrap();
         prop_assert_eq!(found, matches!(record, Record::Started { .. } | Record::Closed { .. }).then_some(owner));
         prop_assert_eq!(read, record);
+    }
+
+    #[test]
+    fn shared_promises_are_prepared_records_with_an_optional_identity(
+        record in record(), owner in participant(), identity in prop::option::of(identity())
+    ) {
+        let plain = decode_shared_promise(&encode_participant_record(&owner, &record));
+        if let Record::Prepared(transaction, prepared) = &record {
+            prop_assert_eq!(plain.unwrap(), (prepared.clone(), None));
+            let shared = encode_shared_promise(*transaction, prepared, identity);
+            prop_assert_eq!(decode_shared_promise(&shared).unwrap(), (prepared.clone(), identity));
+            prop_assert_eq!(decode_participant_record(&shared).unwrap().1, record);
+        } else {
+            prop_assert!(plain.is_err());
+        }
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use unanimo_core::participant::vote_witness;
+use unanimo_core::participant::{Watermark, WithheldVote, check_shared_vote, vote_witness};
 use unanimo_core::table::Witness;
 use unanimo_core::{
     BranchEffect, BranchEffects, BranchInput, JoinAnswer, ParticipantId, Position, Record, Resolution,
@@ -200,14 +200,16 @@ impl EffectRunner {
     }
 
     fn answer_votes(&self, entry: &mut Entry, vote: Vote, requester: Requester) -> Requester {
-        let tx = entry.branch.transaction();
-        tracing::debug!(transaction = %tx, participant = %self.participant, %vote, "voted");
-        match &vote {
-            Vote::Yes => self.counters.voted_yes.increment(),
-            Vote::ReadOnly => self.counters.voted_read_only.increment(),
-            Vote::No { .. } => self.counters.voted_no.increment(),
-        }
         let answer = self.answer(entry, vote);
+        if let Ok(PrepareVote { vote, .. }) = &answer {
+            let tx = entry.branch.transaction();
+            tracing::debug!(transaction = %tx, participant = %self.participant, %vote, "voted");
+            match vote {
+                Vote::Yes => self.counters.voted_yes.increment(),
+                Vote::ReadOnly => self.counters.voted_read_only.increment(),
+                Vote::No { .. } => self.counters.voted_no.increment(),
+            }
+        }
         for waiter in entry.votes.drain(..) {
             waiter.reply(answer.clone());
         }
@@ -215,13 +217,17 @@ impl EffectRunner {
     }
 
     fn answer(&self, entry: &Entry, vote: Vote) -> Result<PrepareVote, Refusal> {
-        // Another process may have committed a closed transaction, and the shared journal may have forgotten that (R7).
-        if vote != Vote::Yes
-            && let Some(shared) = self.calls.shared()
-            && shared.is_closed(entry.branch.transaction())
-        {
-            self.counters.expired.increment();
-            return Err(Refusal::Expired);
+        if let Some(shared) = self.calls.shared() {
+            let closed = Watermark::new(shared.closed());
+            match check_shared_vote(&entry.branch, &vote, closed, entry.promised_to, shared.identity()) {
+                Ok(()) => {}
+                Err(WithheldVote::Closed) => {
+                    self.counters.expired.increment();
+                    return Err(Refusal::Expired);
+                }
+                // The lookup of the coordinator's retry asks the other processes.
+                Err(WithheldVote::Inherited) => return Err(Refusal::ClusterReplaced),
+            }
         }
         let start = self.positions.start();
         let promised_at = entry.promised_at.unwrap_or(start);

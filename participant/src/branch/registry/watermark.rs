@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use tokio::sync::watch;
 use unanimo_core::participant::{Admission, MAX_AHEAD, RaiseResult, Watermark};
-use unanimo_core::{BranchInput, ParticipantId, TransactionId};
+use unanimo_core::{BranchInput, ParticipantId, Timestamp, TransactionId};
 use unanimo_proto::BadContext;
 use unanimo_proto::transport::Clock;
 
@@ -76,9 +76,10 @@ impl SharedWatermark {
         &self,
         transaction: TransactionId,
         input: &BranchInput,
+        now: Timestamp,
         durable: impl Fn() -> Option<TransactionId>,
     ) -> Admission {
-        let (highest, now) = (*self.highest.borrow(), self.clock.now());
+        let highest = *self.highest.borrow();
         highest.admit(transaction, input, now, || Watermark::new(durable()))
     }
 

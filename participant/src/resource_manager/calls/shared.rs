@@ -9,11 +9,11 @@ use bytes::Bytes;
 use unanimo_core::participant::{Backoff, shared_commit_witness};
 use unanimo_core::table::Witness;
 use unanimo_core::{
-    BUSY, BranchInput, Operation, PrepareRequest, Prepared, Record, RequestHash, Resolution, Timestamp,
-    TransactionId, Vote,
+    BUSY, BranchInput, Operation, PrepareRequest, Prepared, RequestHash, Resolution, SharedPromise,
+    Timestamp, TransactionId, Vote,
 };
 use unanimo_proto::PrepareVote;
-use unanimo_proto::storage::{decode_participant_record, encode_participant_record};
+use unanimo_proto::storage::{decode_shared_promise, encode_shared_promise};
 
 use super::{PrepareAttempt, ResourceCalls};
 use crate::ResourceError;
@@ -42,38 +42,32 @@ pub(crate) enum JournaledBranch {
     Held {
         by: Option<String>,
     },
-    Promised {
-        promise: Prepared,
-        witness: Witness,
-    },
+    Promised(SharedPromise),
     Committed {
         request_hash: RequestHash,
     },
     /// The record exists, but the database has no prepared work for it: the branch never voted Yes, or its promise is lost.
-    Unprepared {
-        promise: Prepared,
-        witness: Witness,
-    },
+    Unprepared(SharedPromise),
 }
 
 impl JournaledBranch {
     /// Whether the journal would refuse a new promise.
     pub(crate) fn precludes_promise(&self) -> bool {
         match self {
-            Self::Promised { .. } | Self::Unreadable | Self::Committed { .. } | Self::Closed => true,
-            Self::Nothing | Self::Held { .. } | Self::Unprepared { .. } => false,
+            Self::Promised(_) | Self::Unreadable | Self::Committed { .. } | Self::Closed => true,
+            Self::Nothing | Self::Held { .. } | Self::Unprepared(_) => false,
         }
     }
 
     /// The branch's resolution, if any process has promised, committed or closed the transaction.
     fn into_resolution(self) -> Option<Resolution> {
         match self {
-            Self::Promised { promise, witness } => Some(Resolution::Promised { promise, witness }),
+            Self::Promised(promise) => Some(Resolution::Promised(Box::new(promise))),
             Self::Committed { request_hash } => Some(Resolution::Committed { request_hash }),
             Self::Closed => Some(Resolution::No {
                 reason: CLOSED.to_owned(),
             }),
-            Self::Nothing | Self::Unreadable | Self::Held { .. } | Self::Unprepared { .. } => None,
+            Self::Nothing | Self::Unreadable | Self::Held { .. } | Self::Unprepared(_) => None,
         }
     }
 }
@@ -87,7 +81,13 @@ impl ResourceCalls {
         operation: &Operation,
         request: PrepareRequest,
     ) -> Option<Resolution> {
-        let record = || encode_promise(shared, transaction, request.clone()).1;
+        let record = || {
+            encode_shared_promise(
+                transaction,
+                &promise_of(shared, request.clone()),
+                shared.identity(),
+            )
+        };
         shared
             .journal
             .announce(transaction, request.request_hash, &record);
@@ -248,7 +248,7 @@ impl ResourceCalls {
         request: PrepareRequest,
     ) -> Option<Resolution> {
         let resolution = self.try_promise(shared, transaction, held, request).await?;
-        if matches!(resolution, Resolution::Promised { .. }) {
+        if matches!(resolution, Resolution::Promised(_)) {
             return Some(resolution);
         }
         Some(match self.find_readable(shared, transaction).await? {
@@ -273,7 +273,8 @@ impl ResourceCalls {
             });
         }
         let hash = request.request_hash;
-        let (promise, record) = encode_promise(shared, transaction, request);
+        let (prepared, identity) = (promise_of(shared, request), shared.identity());
+        let record = encode_shared_promise(transaction, &prepared, identity);
         let call = async { shared.journal.promise(transaction, hash, record).await };
         let no = |reason| Resolution::NoWithHolds {
             reason: truncated(reason),
@@ -281,7 +282,11 @@ impl ResourceCalls {
         };
         let promised = self.supervisor.attempt(transaction, "promise", call).await;
         Some(match promised {
-            Ok(Promise::Yes(witness)) => Resolution::Promised { promise, witness },
+            Ok(Promise::Yes(witness)) => Resolution::Promised(Box::new(SharedPromise {
+                prepared,
+                witness,
+                identity,
+            })),
             Ok(Promise::ReadOnly) => Resolution::ReadOnly,
             Ok(Promise::No { reason }) => no(reason),
             Ok(Promise::Elsewhere) => no(format!(
@@ -361,14 +366,10 @@ impl ResourceCalls {
                 shared.note_closed(below);
                 JournaledBranch::Closed
             }
-            Lookup::Promised { witness, record } => match read_promise(shared, transaction, &record) {
-                Some(promise) => JournaledBranch::Promised { promise, witness },
-                None => JournaledBranch::Unreadable,
-            },
-            Lookup::Unprepared { witness, record } => match read_promise(shared, transaction, &record) {
-                Some(promise) => JournaledBranch::Unprepared { promise, witness },
-                None => JournaledBranch::Nothing,
-            },
+            Lookup::Promised { witness, record } => read_promise(shared, transaction, witness, &record)
+                .map_or(JournaledBranch::Unreadable, JournaledBranch::Promised),
+            Lookup::Unprepared { witness, record } => read_promise(shared, transaction, witness, &record)
+                .map_or(JournaledBranch::Nothing, JournaledBranch::Unprepared),
         }
     }
 
@@ -417,26 +418,29 @@ impl ResourceCalls {
     }
 }
 
-/// The promise for a request, and its record for the shared journal.
-fn encode_promise(
-    shared: &SharedCalls,
-    transaction: TransactionId,
-    request: PrepareRequest,
-) -> (Prepared, Bytes) {
+fn promise_of(shared: &SharedCalls, request: PrepareRequest) -> Prepared {
     // The redo is empty, because the database keeps what a commit needs.
-    let promise = request.into_promise(Bytes::new(), shared.clock.now());
-    let record = Record::Prepared(transaction, promise.clone());
-    (promise, encode_participant_record(&shared.participant, &record))
+    request.into_promise(Bytes::new(), shared.clock.now())
 }
 
 /// Decodes a promise. None if a newer software version wrote the record, which can happen because processes of two versions may share the
 /// journal.
-fn read_promise(shared: &SharedCalls, transaction: TransactionId, record: &Bytes) -> Option<Prepared> {
-    match decode_participant_record(record) {
-        Ok((_, Record::Prepared(_, promise))) => Some(promise),
-        unreadable => {
+fn read_promise(
+    shared: &SharedCalls,
+    transaction: TransactionId,
+    witness: Witness,
+    record: &Bytes,
+) -> Option<SharedPromise> {
+    match decode_shared_promise(record) {
+        Ok((prepared, identity)) => Some(SharedPromise {
+            prepared,
+            witness,
+            // If an earlier version's promise counted as inherited, every failover during an upgrade would wait for the dead process.
+            identity: identity.or_else(|| shared.identity()),
+        }),
+        Err(error) => {
             if let Some(omitted) = shared.unreadable_promises.admit() {
-                tracing::error!(%transaction, ?unreadable, omitted, "cannot read a promise in the shared journal; a newer version has to finish the branch");
+                tracing::error!(%transaction, %error, omitted, "cannot read a promise in the shared journal; a newer version has to finish the branch");
             }
             None
         }

@@ -15,9 +15,16 @@ use unanimo_participant::{Participant, Parts};
 use unanimo_proto::transport::Clock;
 use unanimo_proto::{ErrorReason, PrepareMessage};
 
-use super::{Journal, options, start};
+use super::{Journal, options, start_with};
 use crate::join::{commit, join, prepare, vote};
-use crate::support::{Peer, World, commit_hash, eventually, reason, transaction};
+use crate::support::{FakeCoordinator, Peer, World, commit_hash, eventually, reason, transaction};
+
+/// Starts a process that still answers a Prepare long after its deadline.
+async fn start(coordinator: &FakeCoordinator, journal: Journal) -> (Participant, Peer) {
+    let mut options = options(coordinator);
+    options.vote_margin = Duration::from_secs(60);
+    start_with(options, journal).await
+}
 
 /// The state of the repeated work when a coordinator's message arrives.
 #[derive(Clone, Copy, Debug)]
@@ -157,6 +164,20 @@ async fn a_commit_ends_repeated_work_without_an_alarm() {
 }
 
 #[tokio::test]
+async fn the_caller_of_repeated_work_learns_why_it_is_rolled_back() {
+    let (world, journal, repeated) = (World::new(), Journal::new(), transaction(2));
+    let [_, committed, _] = journal_states(&world).await;
+    let (participant, peer) = start(&world.coordinator, journal.clone()).await;
+    let _stalled = journal.operating.lock().await;
+    let mut joining = pin!(join(&world, &participant, repeated, "unchecked"));
+    assert!(joining.as_mut().now_or_never().is_none());
+    journal.promises.lock().unwrap().insert(repeated, committed);
+    peer.commit_wire(commit(repeated)).await.unwrap();
+    let refusal = joining.await.unwrap_err().to_string();
+    assert!(refusal.contains("has already promised or finished"), "{refusal}");
+}
+
+#[tokio::test]
 async fn a_refusal_does_not_wait_for_the_lock_of_its_own_work() {
     let world = World::new();
     for work in [Work::Running, Work::RollingBack] {
@@ -169,7 +190,7 @@ async fn a_refusal_does_not_wait_for_the_lock_of_its_own_work() {
 #[tokio::test]
 async fn a_repeated_operation_of_a_closed_transaction_gets_no_vote() {
     let (world, journal) = (World::new(), Journal::new());
-    let (_participant, peer) = start(&world.coordinator, journal.clone()).await;
+    let (participant, peer) = start(&world.coordinator, journal.clone()).await;
     for (number, operation) in [(2, "no"), (3, "busy")] {
         let (closed, below) = (transaction(number), transaction(number + 1));
         journal
@@ -180,6 +201,8 @@ async fn a_repeated_operation_of_a_closed_transaction_gets_no_vote() {
         let refused = peer.prepare(closed, operation).await.unwrap_err();
         assert_eq!(reason(&refused), Some(ErrorReason::Expired), "{operation}");
     }
+    let statistics = participant.statistics();
+    assert_eq!((statistics.expired, statistics.voted_no), (2, 0));
 }
 
 #[tokio::test]

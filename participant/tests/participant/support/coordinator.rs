@@ -38,6 +38,7 @@ struct CoordinatorState {
     /// Receives each registration, which then waits for permission to continue.
     registration_gate: Option<mpsc::UnboundedSender<oneshot::Sender<()>>>,
     failing_inquiries: u32,
+    inquiry_gate: Option<oneshot::Receiver<()>>,
     refused_inquiry: Option<TransactionId>,
     /// The transaction whose inquiry is refused, while the rest of the call is answered.
     refused_answer: Option<TransactionId>,
@@ -136,6 +137,13 @@ impl FakeCoordinator {
         HeldRegistrations { begun, permit: None }
     }
 
+    /// Delays the reply to the next inquiry until the sender is dropped.
+    pub(crate) fn delay_inquiry(&self) -> oneshot::Sender<()> {
+        let (delayed, gate) = oneshot::channel();
+        self.state.lock().unwrap().inquiry_gate = Some(gate);
+        delayed
+    }
+
     pub(crate) fn fail_inquiries(&self, times: u32) {
         self.state.lock().unwrap().failing_inquiries = times;
     }
@@ -169,15 +177,8 @@ impl FakeCoordinator {
 
 struct CoordinatorService(Arc<Mutex<CoordinatorState>>);
 
-#[tonic::async_trait]
-impl Coordinator for CoordinatorService {
-    type ExchangeStream = Answers<Initiators>;
-
-    async fn inquire(
-        &self,
-        request: Request<v1::InquireRequest>,
-    ) -> Result<Response<v1::InquireReply>, Status> {
-        let request = request.into_inner();
+impl CoordinatorService {
+    fn answer_inquiries(&self, request: v1::InquireRequest) -> Result<Response<v1::InquireReply>, Status> {
         let mut state = self.0.lock().unwrap();
         state.inquiries.push(request.clone());
         if state.failing_inquiries > 0 {
@@ -209,6 +210,23 @@ impl Coordinator for CoordinatorService {
             cluster: CLUSTER.to_owned(),
             answers: request.inquiries.into_iter().map(answer).collect(),
         }))
+    }
+}
+
+#[tonic::async_trait]
+impl Coordinator for CoordinatorService {
+    type ExchangeStream = Answers<Initiators>;
+
+    async fn inquire(
+        &self,
+        request: Request<v1::InquireRequest>,
+    ) -> Result<Response<v1::InquireReply>, Status> {
+        let reply = self.answer_inquiries(request.into_inner());
+        let gate = self.0.lock().unwrap().inquiry_gate.take();
+        if let Some(gate) = gate {
+            let _ = gate.await;
+        }
+        reply
     }
 
     async fn register(

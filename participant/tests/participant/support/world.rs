@@ -339,13 +339,17 @@ impl Peer {
 
     /// Queries a branch, as an operator does.
     pub(crate) async fn branch(&self, transaction: TransactionId) -> v1::BranchStatus {
-        let request = v1::GetBranchRequest {
+        let request = Self::branch_request(transaction);
+        let reply = self.client.clone().get_branch(request).await.unwrap();
+        reply.into_inner().branch.unwrap()
+    }
+
+    pub(crate) fn branch_request(transaction: TransactionId) -> v1::GetBranchRequest {
+        v1::GetBranchRequest {
             cluster: CLUSTER.to_owned(),
             transaction: transaction.to_string(),
             participant: NAME.to_owned(),
-        };
-        let reply = self.client.clone().get_branch(request).await.unwrap();
-        reply.into_inner().branch.unwrap()
+        }
     }
 
     pub(crate) async fn abort(&self, transaction: TransactionId) -> Result<(), Status> {

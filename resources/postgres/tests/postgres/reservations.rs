@@ -22,7 +22,7 @@ fn reserve(statements: &[&str]) -> Bytes {
 }
 
 /// A statement that fails with this `SQLSTATE` until the table exists.
-fn fail_before(table: &str, code: &str) -> String {
+pub(crate) fn fail_before(table: &str, code: &str) -> String {
     format!(
         "do $$ begin if to_regclass('{table}') is null then raise exception using errcode = '{code}'; end if; end $$"
     )
