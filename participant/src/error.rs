@@ -386,7 +386,7 @@ impl From<Refusal> for Status {
                 ErrorReason::BadState,
                 "the decision is recorded, but the service's resource manager cannot apply it; the branch waits for an operator",
             ),
-            // Without a reason the coordinator would fail over, as if the process were down.
+            // Without an `ErrorReason` the coordinator would fail over, as if the process were down.
             Refusal::ClusterReplaced => refusal(
                 ErrorReason::OutcomeUnknown,
                 "the cluster was replaced during the transaction, so the participant has to check its branch again; retry",

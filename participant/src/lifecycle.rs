@@ -206,6 +206,10 @@ impl Lifecycle {
         })
     }
 
+    pub(crate) fn is_draining(&self) -> bool {
+        matches!(*self.state.borrow(), ParticipantState::Draining)
+    }
+
     pub(crate) fn begin_shutdown(&self) {
         self.state.send_if_modified(|state| {
             let running = matches!(

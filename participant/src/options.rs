@@ -66,8 +66,8 @@ pub struct ParticipantOptions {
     /// Minimum pause between two rounds that forget closed transactions, each of which forces one record to
     /// disk. Default 1 s.
     pub forget_pause: Duration,
-    /// Shutdown timeout: how long a shutdown waits for the decisions of branches in doubt, and then again for running calls of the resource
-    /// manager. Default 5 s; recovery finishes the rest.
+    /// Shutdown timeout: how long a shutdown waits for the decisions of branches in doubt, again for running calls of the resource
+    /// manager, and again for the application's own methods. Default 5 s; recovery finishes the rest.
     pub shutdown_patience: Duration,
     /// Linger of commits that answer [`Durable::AfterSync`](crate::Durable::AfterSync): how long a commit may wait for others to share its
     /// `sync`. The commit's holds may last until that `sync`. Default 300 ms: the linger delays only the acknowledgement, not the

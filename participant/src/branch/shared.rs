@@ -133,7 +133,8 @@ impl SharedBranches {
         let open = async { self.shared.journal.open_promises().await };
         let open = self.supervisor.try_once("all", "open_promises", open).await?;
         for transaction in open.unwrap_or_default() {
-            if self.local.has_branch(transaction, Branch::is_in_flight) {
+            // A drain waits for all branches of this process.
+            if self.lifecycle.is_draining() || self.local.has_branch(transaction, Branch::is_in_flight) {
                 continue;
             }
             // Retries a failed lookup only in the next round, because the lookup may keep failing until a later promise in this list has

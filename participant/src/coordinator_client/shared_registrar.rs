@@ -25,6 +25,9 @@ use crate::resource_manager::{CallSupervisor, SharedCalls};
 use crate::shared_journal::{HEARTBEAT_INTERVAL, SharedState};
 use crate::{ParticipantOptions, StopReason};
 
+/// Consecutive overtaken registrations that are retried after the initial backoff. A longer delay does not help to win the race.
+const QUICK_RETRIES: u32 = 100;
+
 /// Maintains the registration of a participant whose processes share a journal. It registers the addresses of all processes whenever they
 /// change, and each generation of the journal before that generation's first promise (R11).
 pub(crate) struct SharedRegistrar {
@@ -50,6 +53,8 @@ struct LastRegistration {
 /// The result of one attempt to bring the registration up to date.
 enum RegistrationOutcome {
     Registered,
+    /// A vote with a later position has reached the cluster first. Under load this can happen any number of times.
+    Overtaken,
     /// The attempt failed, and is retried with backoff.
     Failed,
     /// The participant is shutting down.
@@ -68,7 +73,7 @@ impl SharedRegistrar {
     }
 
     async fn keep_registered(&self) {
-        let (mut registered, mut refusals) = (None, Refusals::default());
+        let (mut registered, mut refusals, mut overtaken) = (None, Refusals::default(), 0);
         let mut backoff = Backoff::new(INITIAL_BACKOFF, self.options.retry_pause_max);
         let initial_backoff = || Backoff::new(INITIAL_BACKOFF, self.check_interval());
         let mut other_cluster = pin!(self.wait_for_other_cluster(initial_backoff()));
@@ -78,7 +83,12 @@ impl SharedRegistrar {
             let retry_delay = match self.register_if_due(state, &mut registered, &mut refusals).await {
                 RegistrationOutcome::Registered => {
                     backoff.reset();
+                    overtaken = 0;
                     None
+                }
+                RegistrationOutcome::Overtaken => {
+                    overtaken += 1;
+                    Some(self.delay_after_overtaking(overtaken, &mut backoff))
                 }
                 RegistrationOutcome::Failed => Some(self.jitter.of(backoff.next_delay())),
                 RegistrationOutcome::Stopped => return,
@@ -97,6 +107,19 @@ impl SharedRegistrar {
                 }
             };
         }
+    }
+
+    fn delay_after_overtaking(&self, attempts: u32, backoff: &mut Backoff) -> Duration {
+        if attempts <= QUICK_RETRIES {
+            backoff.reset();
+        }
+        if attempts.is_multiple_of(QUICK_RETRIES) {
+            tracing::warn!(
+                participant = %self.options.name, attempts,
+                "votes keep overtaking the registration of this process; check its latency to the coordinators, or reduce the load"
+            );
+        }
+        self.jitter.of(backoff.next_delay())
     }
 
     /// The shared state after the delay of a retry, or else at the next regular heartbeat. None if the heartbeat fails.
@@ -212,9 +235,8 @@ impl SharedRegistrar {
             let Some(state) = self.heartbeats.request().await else {
                 return RegistrationOutcome::Failed;
             };
-            // The vote of another process has overtaken the registration. Under load this can happen any number of times.
             if state.is_confirmed && state.witness > refused {
-                return RegistrationOutcome::Failed;
+                return RegistrationOutcome::Overtaken;
             }
             // If the witness differs, another process has begun a generation.
             is_old_copy = state.witness == refused && !state.is_confirmed;

@@ -116,7 +116,11 @@ impl Inner {
         };
         if ended.is_err() {
             let (participant, branches) = (&self.options.name, self.branches.in_flight());
-            tracing::warn!(%participant, branches, "shutdown timeout: branches are still in doubt; inquiries resume at the next start");
+            let sequel = match self.shared_branches {
+                Some(_) => "any other process of the participant takes them over",
+                None => "inquiries resume at the next start",
+            };
+            tracing::warn!(%participant, branches, "shutdown timeout: branches are still in doubt; {sequel}");
         }
     }
 

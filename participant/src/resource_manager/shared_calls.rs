@@ -1,6 +1,7 @@
 //! The journal that the processes of a participant share, and the progress of this process in it.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use unanimo_core::participant::Watermark;
 use unanimo_core::table::{ClusterIdentity, Witness};
@@ -25,6 +26,8 @@ pub(crate) struct SharedCalls {
     /// The address of this process.
     pub(super) address: String,
     pub(super) clock: Arc<dyn Clock>,
+    /// How long a shutdown waits for a forwarded message. Leaves time for its last sync, and for leaving the journal.
+    pub(super) forwarding_grace: Duration,
     /// Rate-limits the logged errors, because the handler of a decision polls the journal until the promise is readable.
     pub(super) unreadable_promises: FailureLog,
     identity: IdentityHeader,
@@ -51,6 +54,7 @@ impl SharedCalls {
             peers,
             address: options.address.clone(),
             clock,
+            forwarding_grace: options.shutdown_patience / 2,
             unreadable_promises: FailureLog::default(),
             identity,
             progress: Mutex::default(),
@@ -75,7 +79,7 @@ impl SharedCalls {
                 ..Witness::default()
             };
         }
-        // Precedes the identity, so that a new cluster never meets an older list.
+        // Precedes the identity, so that no vote for a new cluster relies on an older list of processes.
         self.peers.note_heartbeat(state, &self.address);
         if state.identity.is_some() {
             self.identity.set(state.identity);

@@ -2,6 +2,7 @@
 
 mod repeated_work;
 mod restored_cluster;
+mod rolling_restart;
 
 use std::collections::BTreeMap;
 use std::pin::pin;

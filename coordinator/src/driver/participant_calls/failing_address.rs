@@ -6,6 +6,7 @@ use std::sync::Arc;
 use thiserror::Error;
 use tonic::Status;
 use unanimo_core::ParticipantId;
+use unanimo_proto::{ErrorReason, describe, reason_of};
 
 use crate::metrics;
 
@@ -17,8 +18,11 @@ pub(super) struct FailingAddress {
 
 impl FailingAddress {
     pub(super) fn new(participant: ParticipantId, address: &str, error: &Status) -> Self {
-        let error = unanimo_proto::describe(error);
-        tracing::warn!(%participant, address, error, "participant address failing; using its other addresses");
+        if reason_of(error) == Some(ErrorReason::ShuttingDown) {
+            tracing::info!(%participant, address, "participant process stopping; using its other addresses");
+        } else {
+            tracing::warn!(%participant, address, error = describe(error), "participant address failing; using its other addresses");
+        }
         metrics::set_address_failing(&participant, true);
         let address = address.to_owned();
         Self { participant, address }

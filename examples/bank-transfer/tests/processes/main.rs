@@ -14,5 +14,6 @@ mod on_databases;
 mod program;
 mod repeated_kills;
 mod restored_cluster;
+mod rolling_restart;
 mod shared_journals;
 mod tls_changes;

@@ -123,7 +123,10 @@ impl Lookups {
         }
         let is_commit = matches!(lookup.input, BranchInput::Commit { .. });
         Some(match found {
-            JournaledBranch::Unreadable => lookup.back_off(),
+            JournaledBranch::Unreadable => {
+                lookup.permit = None;
+                LookupStep::ReadAgainAfter(POLL_INTERVAL)
+            }
             JournaledBranch::Held { by } => self.handle_holder(lookup, by).await,
             JournaledBranch::Committed { request_hash } => {
                 self.handle_commit(lookup, request_hash, generation).await?

@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use tokio::time::{sleep, timeout};
 use unanimo_core::participant::{Backoff, shared_commit_witness};
 use unanimo_core::table::Witness;
 use unanimo_core::{
@@ -137,7 +138,7 @@ impl ResourceCalls {
         let asked = BranchInput::Prepare(request.clone());
         let within = request.deadline.since(shared.clock.now()).max(POLL_INTERVAL);
         let asking = Box::pin(self.forward_to_holder(shared, &address, transaction, &asked));
-        let answer = tokio::time::timeout(within, asking).await.ok().flatten();
+        let answer = timeout(within, asking).await.ok().flatten();
         Some(match answer {
             Some(PeerAnswer::Voted(PrepareVote {
                 vote: Vote::No { reason },
@@ -168,19 +169,27 @@ impl ResourceCalls {
         // TCP keep-alive does not detect a paused holder, because its kernel answers the probes.
         let released = async {
             loop {
-                self.supervisor.wait(HOLDER_CHECK_INTERVAL).await?;
+                sleep(HOLDER_CHECK_INTERVAL).await;
                 match self.try_find(shared, transaction).await? {
                     Some(JournaledBranch::Held { by: Some(holder) }) if holder == address => {}
                     None => {}
-                    // Grace period: a live holder releases the branch just before it answers.
-                    Some(_) => return self.supervisor.wait(HOLDER_CHECK_INTERVAL).await,
+                    Some(_) => break,
                 }
             }
+            // Grace period: a live holder releases the branch just before it answers.
+            sleep(HOLDER_CHECK_INTERVAL).await;
+            Some(())
+        };
+        // A ReadOnly vote leaves no trace in the journal. If a shutdown dropped it, a third process would vote No.
+        let stopped = async {
+            self.lifecycle.stopping().await;
+            sleep(shared.forwarding_grace).await;
         };
         tokio::select! {
             biased;
             answer = shared.peers.forward(address, transaction, input) => answer,
             _ = released => None,
+            () = stopped => None,
         }
     }
 
