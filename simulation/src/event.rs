@@ -309,7 +309,7 @@ impl Event<'_> {
                 let Message::Log(message) = message else {
                     return false;
                 };
-                matches!(message, LogMessage::Append(_) | LogMessage::Appended { .. })
+                matches!(message, LogMessage::Append(_) | LogMessage::AppendReply { .. })
             }
             Self::Applied { entry, .. } => {
                 matches!(entry.command, None | Some(Command::Advance(_)))

@@ -35,17 +35,17 @@ pub(crate) struct Append {
 /// Messages between replicas.
 #[derive(Clone, Debug)]
 pub(crate) enum LogMessage {
-    VoteAsked {
+    RequestVote {
         term: u64,
         /// The term and the index of the last entry.
         last: (u64, u64),
     },
-    VoteGiven {
+    RequestVoteReply {
         term: u64,
         granted: bool,
     },
     Append(Append),
-    Appended {
+    AppendReply {
         term: u64,
         round: u64,
         /// The last durable index that matches the leader's log; or, after a mismatch, the index from which to try next.

@@ -194,10 +194,10 @@ const KINDS: [&str; 19] = [
     "Inquired",
     "Register",
     "Registered",
-    "VoteAsked",
-    "VoteGiven",
+    "RequestVote",
+    "RequestVoteReply",
     "Append",
-    "Appended",
+    "AppendReply",
     "Snapshot",
     "AppendEntries",
 ];
@@ -239,11 +239,11 @@ impl Message {
                 Reply::Refused { .. } => 8,
             },
             Self::Log(message) => match message {
-                LogMessage::VoteAsked { .. } => 13,
-                LogMessage::VoteGiven { .. } => 14,
+                LogMessage::RequestVote { .. } => 13,
+                LogMessage::RequestVoteReply { .. } => 14,
                 LogMessage::Append(append) if append.entries.is_empty() => 15,
                 LogMessage::Append(_) => 18,
-                LogMessage::Appended { .. } => 16,
+                LogMessage::AppendReply { .. } => 16,
                 LogMessage::Snapshot { .. } => 17,
             },
         }

@@ -124,12 +124,16 @@ impl fmt::Display for MessageLine<'_> {
                 }
             }
             Message::Log(message) => match message {
-                LogMessage::VoteAsked { term, last } => write!(f, "VoteAsked term {term}, log @{}", last.1),
-                LogMessage::VoteGiven { term, granted } => write!(f, "VoteGiven term {term}: {granted}"),
+                LogMessage::RequestVote { term, last } => {
+                    write!(f, "RequestVote term {term}, log @{}", last.1)
+                }
+                LogMessage::RequestVoteReply { term, granted } => {
+                    write!(f, "RequestVoteReply term {term}: {granted}")
+                }
                 LogMessage::Append(append) => {
                     write!(f, "Append term {}, {} entries", append.term, append.entries.len())
                 }
-                LogMessage::Appended { matched, .. } => write!(f, "Appended {matched:?}"),
+                LogMessage::AppendReply { matched, .. } => write!(f, "AppendReply {matched:?}"),
                 LogMessage::Snapshot { snapshot, .. } => write!(f, "Snapshot @{}", snapshot.index),
             },
         }

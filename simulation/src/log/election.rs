@@ -74,7 +74,7 @@ impl World {
             return;
         }
         for other in self.others(node_index) {
-            let message = LogMessage::VoteAsked { term, last };
+            let message = LogMessage::RequestVote { term, last };
             self.send(Self::node(node_index), other, Message::Log(message));
         }
     }
@@ -137,7 +137,7 @@ impl World {
                 return;
             }
         }
-        let vote = Message::Log(LogMessage::VoteGiven { term, granted });
+        let vote = Message::Log(LogMessage::RequestVoteReply { term, granted });
         self.reply(Self::node(node_index), sender, vote);
     }
 

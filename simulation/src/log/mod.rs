@@ -28,12 +28,14 @@ impl World {
     pub(crate) fn receive_log_message(&mut self, node_index: usize, sender: Sender, message: LogMessage) {
         let from = sender.node;
         match message {
-            LogMessage::VoteAsked { term, last } => self.handle_vote_request(node_index, sender, term, last),
-            LogMessage::VoteGiven { term, granted } => {
+            LogMessage::RequestVote { term, last } => {
+                self.handle_vote_request(node_index, sender, term, last)
+            }
+            LogMessage::RequestVoteReply { term, granted } => {
                 self.handle_vote_reply(node_index, from, term, granted)
             }
             LogMessage::Append(append) => self.receive_append(node_index, from, append),
-            LogMessage::Appended { term, round, matched } => {
+            LogMessage::AppendReply { term, round, matched } => {
                 self.receive_appended(node_index, from, term, round, matched);
             }
             LogMessage::Snapshot {

@@ -115,7 +115,7 @@ impl World {
         let Some(leader) = replica.leader.filter(|leader| usize::from(*leader) != node_index) else {
             return;
         };
-        let message = LogMessage::Appended {
+        let message = LogMessage::AppendReply {
             term: replica.term,
             round,
             matched: Ok(replica.verified.min(replica.durable)),
@@ -251,7 +251,7 @@ impl World {
         if !before_snapshot && known != Some(previous_term) {
             // The leader need not go back further than the first uncommitted entry, because committed entries match on all replicas.
             let hint = (replica.commit + 1).min(previous_index);
-            let message = LogMessage::Appended {
+            let message = LogMessage::AppendReply {
                 term,
                 round,
                 matched: Err(hint),
@@ -302,7 +302,7 @@ impl World {
         };
         let replica = &mut self.coordinators[node_index].replica;
         if term < replica.term {
-            let message = LogMessage::Appended {
+            let message = LogMessage::AppendReply {
                 term: replica.term,
                 round,
                 matched: Err(1),

@@ -1,4 +1,4 @@
-//! R12: a key stays bound to one transaction until that transaction is closed. Until then, retries of its request are not refused.
+//! R12: a key stays bound to one transaction until that transaction is closed. Until then, retries of its request are no mismatch.
 
 use std::collections::BTreeMap;
 
