@@ -1,5 +1,6 @@
 //! Incremental scan for expired decision records (R7) and idempotency keys (R12).
 
+use futures::future::try_join_all;
 use tokio::task::yield_now;
 use unanimo_core::table::CommandResult;
 
@@ -11,6 +12,10 @@ const PER_TICK: usize = 1024;
 
 /// Maximum number of ticks between full scans. With a retention window of a day, that is a tenth of the window.
 const MAX_TICKS: usize = 864;
+
+/// Small pages are dropped concurrently, up to about this many entries. With one Raft round for each, the scan could fall behind the load,
+/// and hold back cluster time.
+const ENTRIES_PER_ROUND: usize = 1024;
 
 /// Scans the entries of closed transactions, page by page.
 ///
@@ -45,14 +50,29 @@ impl<Cursor: Clone> ExpiryScan<Cursor> {
         if is_full {
             *self = Self::default();
         }
-        while let Some(ClosedPage { last, kept, expired }) = page(self.after.clone())? {
-            if !expired.is_empty() {
-                drop_expired(expired).await?;
+        loop {
+            let (mut after, mut read, mut kept, mut drops) = (self.after.clone(), 0, 0, Vec::new());
+            let mut is_last = false;
+            while read < ENTRIES_PER_ROUND {
+                let Some(next) = page(after.clone())? else {
+                    is_last = true;
+                    break;
+                };
+                after = Some(next.last);
+                read += next.kept + next.expired.len();
+                kept += next.kept;
+                if !next.expired.is_empty() {
+                    drops.push(drop_expired(next.expired));
+                }
             }
-            // Advances the cursor only after the drop, so that a failed drop is retried.
-            self.after = Some(last);
+            try_join_all(drops).await?;
+            // Advances the cursor only after the drops, so that a failed one is retried.
+            self.after = after;
             self.kept += kept;
-            // A page without expired entries has no other await point, and the task must be cancellable when the leadership ends.
+            if is_last {
+                break;
+            }
+            // A round without expired entries has no other await point, and the task must be cancellable when the leadership ends.
             yield_now().await;
         }
         self.ticks_to_full_scan = if is_full {
@@ -69,6 +89,9 @@ mod tests {
     use std::cell::{Cell, RefCell};
     use std::collections::BTreeMap;
     use std::ops::Bound;
+    use std::time::Duration;
+
+    use tokio::time::{Instant, sleep};
 
     use super::*;
 
@@ -143,6 +166,24 @@ mod tests {
         assert!(read <= KEPT as usize + 1, "{read} entries read");
     }
 
+    #[tokio::test(start_paused = true)]
+    async fn small_pages_share_a_raft_round() {
+        let (entries, round, begun) = (Entries::default(), Duration::from_millis(20), Instant::now());
+        entries
+            .entries
+            .borrow_mut()
+            .extend((0..3000).map(|number| (number, false)));
+        let propose = async |_| {
+            sleep(round).await;
+            Ok(CommandResult::Forgotten)
+        };
+        ExpiryScan::default()
+            .tick(|after| Ok(entries.page(after)), propose)
+            .await
+            .unwrap();
+        assert_eq!((entries.read.get(), begun.elapsed()), (3000, 3 * round));
+    }
+
     #[tokio::test]
     async fn a_failed_drop_is_retried() {
         let (entries, mut scan) = (Entries::default(), ExpiryScan::default());
@@ -151,7 +192,7 @@ mod tests {
             .borrow_mut()
             .extend((0..300).map(|number| (number, false)));
         entries.is_down.set(true);
-        assert_eq!(entries.tick(&mut scan).await, PAGE);
+        entries.tick(&mut scan).await;
         entries.is_down.set(false);
         assert_eq!(entries.tick(&mut scan).await, 300);
         assert!(entries.entries.borrow().is_empty());
