@@ -8,8 +8,6 @@ use super::types::ReplicaOptions;
 
 /// Limit of the entries in a message. The log store limits their bytes.
 const ENTRIES_PER_MESSAGE: u64 = 1000;
-/// Entries are purged in batches of at least this size, or of the snapshot interval if that is smaller.
-const PURGE_BATCH: u64 = 1000;
 /// Backoff between attempts to reach a node. Short, because a restart takes about a second.
 const BACKOFF: &str = "50ms 100ms 200ms ...500ms";
 
@@ -27,8 +25,8 @@ pub(super) fn of(options: &ReplicaOptions) -> Result<Config, StartError> {
             .snapshot_every_entries
             .saturating_add(options.keep_entries),
         snapshot_policy: SnapshotPolicy::LogsSinceLast(options.snapshot_every_entries),
-        max_in_snapshot_log_to_keep: options.keep_entries,
-        purge_batch_size: PURGE_BATCH.min(options.snapshot_every_entries),
+        // Leaves purging to `log_purger`.
+        max_in_snapshot_log_to_keep: u64::MAX,
         // The proposer and the journal batch already.
         api_batch_linger_ms: 0,
         // A node that was paused or cut off must not depose a healthy leader with its higher term.

@@ -31,7 +31,7 @@ use super::network::snapshot_intake::SnapshotIntake;
 use super::storage::Storage;
 use super::table::layout::{REGISTRATION_BYTES, SMALL_BYTES, registration_bytes};
 use super::types::{Leader, Leadership, NodeId, ReplicaOptions, ReplicaParts, ReplicaStatus};
-use super::{blocking, entry_size, raft_config, status};
+use super::{blocking, entry_size, log_purger, raft_config, status};
 
 /// How long a node waits for a snapshot that an operator requests.
 pub(crate) const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(600);
@@ -91,6 +91,7 @@ impl Replica {
         .of_cluster(storage.machine().clone());
         let writer = RunningWriter::start(writer, background).map_err(StartError::Thread)?;
         let used_before = storage.log().is_used();
+        let snapshots = storage.snapshots().subscribe();
         let raft = match storage.resume(config, options.node, network.clone()).await {
             Ok(raft) => raft,
             Err(error) => {
@@ -125,6 +126,14 @@ impl Replica {
         );
         let watching = watch.run(stopping.clone());
         tokio::spawn(failure.supervise("the leader's failure detector", watching));
+        let purging = log_purger::run(
+            raft.clone(),
+            snapshots,
+            network.transfers().subscribe(),
+            options.keep_entries,
+        );
+        let purging = stopping.clone().run_until_cancelled_owned(purging);
+        tokio::spawn(failure.supervise("the log purger", purging));
         let leadership = watch::Sender::new(Leadership::default());
         let publishing = publish_leadership(
             raft.metrics(),

@@ -116,6 +116,10 @@ impl RaftNetworkV2<TypeConfig> for RaftPeer {
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         self.network.check_vote(&vote).map_err(not_sent)?;
         let mut client = self.client()?;
+        let pin = snapshot
+            .meta
+            .last_log_id
+            .map(|last| self.network.transfers().begin(last.index));
         let pieces = pieces(
             self.network.cluster.clone(),
             self.target,
@@ -135,6 +139,9 @@ impl RaftNetworkV2<TypeConfig> for RaftPeer {
             closed = cancel => return Err(StreamingError::Closed(closed)),
         };
         let vote = required_vote(reply.into_inner().vote).map_err(|error| malformed(&error))?;
+        if let Some(pin) = pin {
+            pin.keep_for_catch_up();
+        }
         Ok(SnapshotResponse::new(vote))
     }
 

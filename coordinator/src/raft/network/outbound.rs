@@ -22,6 +22,7 @@ use super::reachability::{RaftCalls, Reachability};
 use crate::raft::adapter::type_config::{TypeConfig, Vote};
 use crate::raft::log::purged_marker;
 use crate::raft::log::store::LogStore;
+use crate::raft::snapshot::transfers::SnapshotTransfers;
 use crate::raft::state_machine::StateMachine;
 use crate::raft::types::{NodeId, ReplicaOptions};
 
@@ -38,6 +39,7 @@ pub(in crate::raft) struct Network {
     pub(super) background: DiskExecutor,
     /// Timeout of a reply in a stream. Tolerates short stalls of a follower's disk, because a new stream costs more than the wait.
     pub(super) reply_timeout: Duration,
+    transfers: SnapshotTransfers,
     log: LogStore,
     /// The source of the cluster's identity. None in tests of the network alone.
     machine: Option<StateMachine>,
@@ -61,6 +63,7 @@ impl Network {
             voters: Arc::new(Reachability::new(RaftCalls::Votes, 5 * reply_timeout)),
             background,
             reply_timeout,
+            transfers: SnapshotTransfers::default(),
             log,
             machine: None,
         }
@@ -80,6 +83,10 @@ impl Network {
 
     pub(in crate::raft) fn addresses(&self) -> &Arc<Addresses> {
         &self.addresses
+    }
+
+    pub(in crate::raft) fn transfers(&self) -> &SnapshotTransfers {
+        &self.transfers
     }
 
     /// Refuses to send under a vote that this node no longer holds. Must run after the request is built: openraft saves a new vote before

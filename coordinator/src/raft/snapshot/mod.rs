@@ -4,3 +4,4 @@ pub(super) mod file;
 pub(super) mod install;
 pub(super) mod store;
 pub(super) mod stream;
+pub(super) mod transfers;

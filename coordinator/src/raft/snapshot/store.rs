@@ -8,6 +8,7 @@ use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use tokio::sync::watch;
 use unanimo_core::ClusterId;
 use unanimo_journal::{Disk, DiskFile};
 
@@ -23,6 +24,7 @@ pub(in crate::raft) struct SnapshotStore {
     disk: Arc<dyn Disk>,
     cluster: ClusterId,
     newest: Mutex<Option<PublishedSnapshot>>,
+    published_index: watch::Sender<u64>,
     temporaries: AtomicU64,
     /// Set by the first disk error: the state of the disk is unknown.
     failed: AtomicBool,
@@ -92,6 +94,7 @@ impl SnapshotStore {
             disk,
             cluster,
             newest: Mutex::new(None),
+            published_index: watch::Sender::default(),
             temporaries: AtomicU64::new(0),
             failed: AtomicBool::new(false),
         };
@@ -175,6 +178,11 @@ impl SnapshotStore {
         self.lock().as_ref().and_then(|newest| newest.state.last_applied)
     }
 
+    /// Subscribes to the last log index of each snapshot that is published from here on.
+    pub(in crate::raft) fn subscribe(&self) -> watch::Receiver<u64> {
+        self.published_index.subscribe()
+    }
+
     /// Writes and publishes a snapshot of this state. If a newer snapshot exists, returns it instead.
     pub(in crate::raft) fn build(
         &self,
@@ -246,6 +254,9 @@ impl SnapshotStore {
         };
         if let Some(older) = newest.replace(published) {
             self.disk.remove(&older.name)?;
+        }
+        if let Some(last) = state.last_applied {
+            self.published_index.send_replace(last.index);
         }
         Ok(SnapshotFile {
             file,

@@ -1,7 +1,7 @@
 //! Whole replicas, over real sockets and disks unless a test needs a failure.
 
 mod backups;
-mod idle_successor;
+mod faulty_service;
 mod membership;
 pub(super) mod node;
 mod refusals;

@@ -17,7 +17,7 @@ use unanimo_proto::internal::raft_server::RaftServer;
 use unanimo_proto::transport::{Keepalive, TcpConnector};
 use unanimo_table::{SledOptions, SledTable, Table, TableError};
 
-use super::idle_successor::{IdleSuccessor, TransferReply};
+use super::faulty_service::{FaultyService, ServiceFaults};
 use crate::raft::tests::fixture::{cluster_id, contents};
 use crate::raft::types::ReplicaStatus;
 use crate::raft::{Leadership, NodeId, ProposeError, Replica, ReplicaOptions, ReplicaParts, StartError};
@@ -32,8 +32,7 @@ pub(super) struct Site {
     pub(super) address: String,
     pub(super) folder: TempDir,
     pub(super) options: ReplicaOptions,
-    /// If set, the node sends this reply to leadership transfers and never leads.
-    pub(super) transfer_reply: Option<TransferReply>,
+    pub(super) faults: ServiceFaults,
     listener: Option<TcpListener>,
 }
 
@@ -62,7 +61,7 @@ impl Site {
             address,
             folder,
             options,
-            transfer_reply: None,
+            faults: ServiceFaults::default(),
             listener: Some(listener),
         }
     }
@@ -113,13 +112,9 @@ impl Site {
         let limit = unanimo_proto::transport::MAX_MESSAGE_BYTES;
         let (listener, stopped) = (TcpListenerStream::new(listener), stop.clone().cancelled_owned());
         let mut server = Keepalive::default().server();
-        let routes = if let Some(reply) = self.transfer_reply {
-            let service = RaftServer::new(IdleSuccessor(service, reply)).max_decoding_message_size(limit);
-            server.add_service(service.max_encoding_message_size(limit))
-        } else {
-            let service = RaftServer::new(service).max_decoding_message_size(limit);
-            server.add_service(service.max_encoding_message_size(limit))
-        };
+        let service =
+            RaftServer::new(FaultyService(service, self.faults.clone())).max_decoding_message_size(limit);
+        let routes = server.add_service(service.max_encoding_message_size(limit));
         let serving = routes.serve_with_incoming_shutdown(listener, stopped);
         let server = tokio::spawn(async move { serving.await.unwrap() });
         Ok(RunningNode {

@@ -7,7 +7,7 @@ use futures::future::join_all;
 use tokio::time::timeout;
 use unanimo_core::table::CommandResult;
 
-use super::node::{Cluster, DEADLINE, rebind};
+use super::node::{Cluster, DEADLINE, RunningNode, rebind};
 use crate::raft::tests::fixture::{acknowledge, bind, decide, participant, register, transaction};
 use crate::raft::types::ReplicaStatus;
 use crate::raft::{MembershipError, NodeId, ProposeError, ReplicaOptions, Role, StartError};
@@ -228,6 +228,42 @@ async fn a_follower_that_lacks_purged_entries_gets_a_snapshot() {
         .unwrap();
     cluster.start(away).await;
     cluster.assert_same().await;
+    cluster.stop_all().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn one_snapshot_suffices_although_its_transfer_outlasts_the_retained_entries() {
+    /// Proposes more entries than the log retains, takes a snapshot, and waits until the earlier entries are purged.
+    async fn outrun(leader: &RunningNode) {
+        let before = leader.replica.status().snapshot.unwrap_or(10);
+        for number in 0..30 {
+            leader.propose(vec![decide(before + number, 1, 1)]).await.unwrap();
+        }
+        leader.until_caught_up(leader).await;
+        leader.replica.take_snapshot().await.unwrap();
+        leader
+            .until("purged", |status| status.purged >= Some(before))
+            .await;
+    }
+    let mut cluster = Cluster::form(3, |options| options.keep_entries = 10).await;
+    let leader = cluster.leader().await;
+    let away = 1 + leader % 3;
+    cluster.settle().await;
+    cluster.stop(away).await;
+    outrun(&cluster.nodes[&leader]).await;
+
+    let faults = cluster.sites[&away].faults.clone();
+    let (stalled, mut snapshots) = (faults.snapshot_gate.lock().await, faults.snapshots.subscribe());
+    cluster.start(away).await;
+    timeout(DEADLINE, snapshots.changed()).await.unwrap().unwrap();
+    outrun(&cluster.nodes[&leader]).await;
+    drop(stalled);
+    cluster.assert_same().await;
+    assert_eq!(*snapshots.borrow(), 1);
+
+    // Purging resumes without another snapshot.
+    let has_resumed = |status: &ReplicaStatus| status.purged.map(|purged| purged + 10) == status.snapshot;
+    cluster.nodes[&leader].until("purged", has_resumed).await;
     cluster.stop_all().await;
 }
 

@@ -2,7 +2,7 @@
 
 use tokio::time::timeout;
 
-use super::idle_successor::TransferReply;
+use super::faulty_service::TransferReply;
 use super::node::{Cluster, DEADLINE, RunningNode, Site};
 use crate::raft::tests::fixture::decide;
 use crate::raft::{MembershipError, NodeId, ProposeError};
@@ -25,7 +25,7 @@ async fn pair_led_by_node_1(second_reply: Option<TransferReply>) -> Cluster {
     let (mut first, mut second) = (Site::new(1).await, Site::new(2).await);
     (first.options.election_min_ms, first.options.election_max_ms) = (500, 1000);
     (second.options.election_min_ms, second.options.election_max_ms) = (600_000, 1_200_000);
-    second.transfer_reply = second_reply;
+    second.faults.transfer_reply = second_reply;
     let nodes = [(1, first.start().await), (2, second.start().await)];
     let members = [&first, &second].map(|site| (site.node, site.address.clone()));
     nodes[0].1.replica.form(members.into()).await.unwrap();

@@ -1,6 +1,9 @@
-//! A node that replies to leadership transfers and never starts an election.
+//! A node's Raft service with injected faults.
+
+use std::sync::Arc;
 
 use futures::stream::BoxStream;
+use tokio::sync::{Mutex, watch};
 use tonic::{Request, Response, Status, Streaming};
 use unanimo_proto::internal::{self as wire, raft_server::Raft};
 
@@ -13,10 +16,20 @@ pub(super) enum TransferReply {
     VoteChanged,
 }
 
-pub(super) struct IdleSuccessor(pub(super) RaftService, pub(super) TransferReply);
+#[derive(Clone, Default)]
+pub(super) struct ServiceFaults {
+    /// If set, the node sends this reply to leadership transfers and never leads.
+    pub(super) transfer_reply: Option<TransferReply>,
+    /// Locked to stall incoming snapshots.
+    pub(super) snapshot_gate: Arc<Mutex<()>>,
+    /// The number of snapshots that have reached the gate.
+    pub(super) snapshots: watch::Sender<usize>,
+}
+
+pub(super) struct FaultyService(pub(super) RaftService, pub(super) ServiceFaults);
 
 #[tonic::async_trait]
-impl Raft for IdleSuccessor {
+impl Raft for FaultyService {
     type AppendStream = BoxStream<'static, Result<wire::AppendReply, Status>>;
 
     async fn append(
@@ -41,15 +54,20 @@ impl Raft for IdleSuccessor {
         &self,
         request: Request<Streaming<wire::SnapshotPiece>>,
     ) -> Result<Response<wire::SnapshotReply>, Status> {
+        self.1.snapshots.send_modify(|count| *count += 1);
+        drop(self.1.snapshot_gate.lock().await);
         self.0.install_snapshot(request).await
     }
 
     async fn transfer_leader(
         &self,
-        _: Request<wire::TransferLeadershipRequest>,
+        request: Request<wire::TransferLeadershipRequest>,
     ) -> Result<Response<wire::TransferLeadershipReply>, Status> {
         use wire::transfer_leadership_reply::{Accepted, LogBehind, Result, VoteChanged};
-        let result = match self.1 {
+        let Some(reply) = self.1.transfer_reply else {
+            return self.0.transfer_leader(request).await;
+        };
+        let result = match reply {
             TransferReply::Accepted => Result::Accepted(Accepted {}),
             TransferReply::LogBehind => Result::LogBehind(LogBehind::default()),
             TransferReply::VoteChanged => Result::VoteChanged(VoteChanged {
