@@ -1,4 +1,4 @@
-//! The layer on an sqlx pool.
+//! The layer on an sqlx pool, and cached statements after a migration.
 
 use axum::Router;
 use axum::extract::Path;
@@ -7,6 +7,7 @@ use http::StatusCode;
 use sqlx::postgres::PgPoolOptions;
 use sqlx::{Connection as _, PgConnection};
 use unanimo_http::{Caller, Dialect, Idempotency, Transaction};
+use unanimo_messages::{PostgresConnection, PostgresConnector};
 
 use crate::shop::{Shop, order, send};
 use crate::world::World;
@@ -59,11 +60,16 @@ async fn a_failed_handler_leaves_no_outdated_statements() {
     let process = Router::new()
         .route("/orders/{number}/{plan}", post(read))
         .layer(Idempotency::new(pool.clone(), Caller::anonymous()));
-    assert_eq!(send(&process, order(1, "read")).await.status, 200);
+    assert_recovers_from_migration(&shop, &process).await;
+}
+
+async fn assert_recovers_from_migration(shop: &Shop, process: &Router) {
+    assert_eq!(send(process, order(1, "read")).await.status, 200);
+    let mut connection = PgConnection::connect(&shop.world.url).await.unwrap();
     let migration = sqlx::query("alter table orders add column note text");
-    migration.execute(&pool).await.unwrap();
-    assert_eq!(send(&process, order(2, "read")).await.status, 500);
-    assert_eq!(send(&process, order(2, "read")).await.status, 200);
+    migration.execute(&mut connection).await.unwrap();
+    assert_eq!(send(process, order(2, "read")).await.status, 500);
+    assert_eq!(send(process, order(2, "read")).await.status, 200);
 }
 
 /// Places an order, and ignores a failed `begin`, after which sqlx rolls back the layer's transaction.
@@ -90,4 +96,22 @@ async fn a_failed_inner_begin_commits_nothing() {
     assert_eq!(shop.orders().await, [0, 0]);
     assert_eq!(send(&process, order(1, "201")).await.status, 503);
     assert_eq!(shop.orders().await, [0, 0]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_failed_handler_leaves_no_outdated_statements_in_a_connector() {
+    async fn read(sql: Transaction<PostgresConnection>) -> StatusCode {
+        for query in ["select * from orders", "select * from orders limit 1"] {
+            if PostgresConnection::query(&sql, query, &[]).await.is_err() {
+                return StatusCode::INTERNAL_SERVER_ERROR;
+            }
+        }
+        StatusCode::OK
+    }
+    let shop = Shop::new(World::new(Dialect::Postgres, "outdated_connector").await).await;
+    let connector = PostgresConnector::new(&shop.world.url, None).await.unwrap();
+    let process = Router::new()
+        .route("/orders/{number}/{plan}", post(read))
+        .layer(Idempotency::new(connector, Caller::anonymous()));
+    assert_recovers_from_migration(&shop, &process).await;
 }

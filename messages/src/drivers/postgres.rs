@@ -243,6 +243,11 @@ impl Connection for PostgresConnection {
         Ok(self.batch_execute("rollback").await?)
     }
 
+    async fn forget_statements(&mut self) -> Result<(), BoxError> {
+        self.connection.forget_statements();
+        Ok(())
+    }
+
     async fn begin_with(
         &mut self,
         statements: &[(&'static str, &[Value<'_>])],

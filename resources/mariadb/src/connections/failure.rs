@@ -117,6 +117,8 @@ fn classify(cause: &(dyn Error + 'static)) -> Option<ErrorClass> {
             1213 | 1020 | 1206 => ErrorClass::Busy,
             // Lock timeout, a statement that took too long or was killed.
             1205 | 1969 | 1317 => ErrorClass::Busy,
+            // A migration has rebuilt a table after the transaction's snapshot, or keeps outdating a prepared statement.
+            1412 | 1615 => ErrorClass::Busy,
             // A resource is exhausted: connections (in total or per user), prepared statements, transactions, memory or disk space.
             1040 | 1203 | 1226 | 1461 | 1637 | 1037 | 1038 | 1041 | 1021 | 1114 => ErrorClass::Busy,
             // The server is shutting down, has killed the connection, is read-only, or is cut off from its Galera cluster, or the result of

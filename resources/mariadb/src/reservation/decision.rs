@@ -142,5 +142,7 @@ impl<R: Reservation> Reservations<R> {
 /// The failure for a stored operation that cannot be parsed. The caller retries, because a later version of the service may parse the
 /// operation.
 pub(super) fn unreadable(error: BoxError) -> Failure {
-    Failure::Refused(format!("cannot read the reserved operation: {error}"))
+    Failure::Refused(format!(
+        "cannot read the reserved operation: {error}; run a version of the service that can"
+    ))
 }

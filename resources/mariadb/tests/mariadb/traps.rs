@@ -371,3 +371,21 @@ async fn errors_are_classified_behind_a_transparent_wrapper() {
         .await;
     assert!(matches!(lost, Err(ResourceError::Unavailable { .. })), "{lost:?}");
 }
+
+#[tokio::test]
+async fn a_table_that_is_rebuilt_during_an_operation_causes_a_retryable_no() {
+    let world = World::new("rebuilt").await;
+    let (manager, mut migration) = (world.reserving().await, world.connect().await);
+    migration.query_drop("do get_lock('rebuilt', 0)").await.unwrap();
+    let pause = "do get_lock('rebuilt', 60), release_lock('rebuilt')";
+    let operation = Script::new(&["select * from sold", pause, "select * from stock", TAKE]).bytes();
+    let migrating = async {
+        let is_paused = "select count(*) from information_schema.processlist where db = database() and state = 'User lock'";
+        world.wait_until(is_paused).await;
+        let rebuild = "optimize table stock; do release_lock('rebuilt')";
+        migration.query_drop(rebuild).await.unwrap();
+    };
+    let (reason, ()) = join(no(&manager, 1, operation.clone()), migrating).await;
+    assert!(reason.starts_with("busy:") && reason.contains("1412"), "{reason}");
+    yes(&manager, 2, operation).await;
+}

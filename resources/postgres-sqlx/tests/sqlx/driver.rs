@@ -1,6 +1,8 @@
 //! The SQL of the tests in the style of sqlx.
 
-use sqlx::{Postgres as Database, QueryBuilder};
+use sqlx::encode::IsNull;
+use sqlx::postgres::{PgArgumentBuffer, PgTypeInfo};
+use sqlx::{Encode, Postgres as Database, QueryBuilder, Type};
 use unanimo_postgres::BoxError;
 
 pub(crate) use crate::adapter::{PgConnection as Connection, Postgres, Sqlx as Driver};
@@ -35,4 +37,25 @@ pub(crate) async fn take_first_seat(sql: &mut Connection, traveller: &str) -> Re
     let take = sqlx::query("update seats set traveller = $2 where seat = $1");
     take.bind(seat).bind(traveller).execute(sql).await?;
     Ok(seat)
+}
+
+pub(crate) async fn insert_fare(sql: &mut Connection, class: &str) -> Result<(), BoxError> {
+    let insert = sqlx::query("insert into fares values ($1)");
+    insert.bind(Class(class)).execute(sql).await?;
+    Ok(())
+}
+
+/// A label of the enum `class`. Names its type, as a derived `Type` does.
+struct Class<'a>(&'a str);
+
+impl Type<Database> for Class<'_> {
+    fn type_info() -> PgTypeInfo {
+        PgTypeInfo::with_name("class")
+    }
+}
+
+impl Encode<'_, Database> for Class<'_> {
+    fn encode_by_ref(&self, out: &mut PgArgumentBuffer) -> Result<IsNull, BoxError> {
+        Encode::<Database>::encode(self.0, out)
+    }
 }

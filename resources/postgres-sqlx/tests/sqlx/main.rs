@@ -28,6 +28,8 @@ mod interactive;
 mod interruptions;
 #[path = "../../../postgres/tests/postgres/logins.rs"]
 mod logins;
+#[path = "../../../postgres/tests/postgres/migrations.rs"]
+mod migrations;
 #[path = "../../../postgres/tests/postgres/pooler.rs"]
 mod pooler;
 #[path = "../../../postgres/tests/postgres/reservations.rs"]

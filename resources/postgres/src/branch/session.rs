@@ -8,7 +8,7 @@ use unanimo_participant::{ResourceError, TransactionId};
 use super::{commit_guard, standby_barrier};
 use crate::connections::driver::{BoxError, Cause, Driver};
 use crate::connections::echo::Echo;
-use crate::connections::failure::{Failure, is_stale};
+use crate::connections::failure::{Failure, is_stale, is_type_mismatch};
 use crate::connections::pool::Lease;
 use crate::journal::early_records::EarlyRecord;
 use crate::marks::{self, SETTING};
@@ -99,7 +99,15 @@ impl<D: Driver> Session<D> {
             return Failure::Refused(commit_guard::REFUSED.to_owned());
         }
         self.is_stale |= is_stale::<D>(&*error);
-        Failure::of::<D>(error)
+        let may_be_outdated = !self.lease.is_pooled && is_type_mismatch::<D>(&*error);
+        match Failure::of::<D>(error) {
+            Failure::Refused(reason)
+                if may_be_outdated && self.lease.caches.note_mismatch(&reason) && !self.lease.is_new =>
+            {
+                Failure::Refused(format!("{BUSY} {reason}"))
+            }
+            failure => failure,
+        }
     }
 
     /// The SQL that resets the role and the `search_path`, because an operation may have switched them to a tenant's. The statements return
@@ -238,7 +246,8 @@ impl<D: Driver> Session<D> {
             // A statement has failed, so the server can only roll back.
             Err(error) if has_failed::<D>(&error) => {
                 let ended = D::run(&mut self.lease.connection, "rollback").await;
-                ended.map(drop).map_err(Failure::of::<D>)
+                ended.map_err(Failure::of::<D>)?;
+                self.expire_caches().await.map_err(Failure::Unavailable)
             }
             Err(error) => Err(Failure::of::<D>(error)),
         }
@@ -273,12 +282,20 @@ impl<D: Driver> Session<D> {
     /// Like [`run_rollback`](Self::run_rollback), and returns the connection to the pool, unless it is stale.
     pub(crate) async fn rollback(mut self) -> Result<(), ResourceError> {
         self.run_rollback().await?;
-        if !self.is_stale {
+        if !self.is_stale && self.expire_caches().await.is_ok() {
             // Makes the next lease apply the settings again, because the operation may have changed them.
             self.lease.application = None;
             self.lease.release();
         }
         Ok(())
+    }
+
+    async fn expire_caches(&mut self) -> Result<(), BoxError> {
+        // Behind a pooler, each transaction begins with empty caches.
+        if self.lease.is_pooled || !self.lease.caches.note_rollback() {
+            return Ok(());
+        }
+        timeout(TIMEOUT, D::forget_statements(self.connection())).await?
     }
 
     /// Returns the connection to the pool. The SQL transaction must have ended.

@@ -109,9 +109,15 @@ impl Connection {
         Ok(statement)
     }
 
-    /// Removes a statement that has failed from the cache, because a table in its plan may have changed.
+    /// Removes a statement that has failed from the cache, because one of its tables or types may have changed.
     pub(crate) fn forget(&self, sql: &str) {
         self.statements().remove(sql);
+        self.client.clear_type_cache();
+    }
+
+    pub(crate) fn forget_all(&self) {
+        self.statements().clear();
+        self.client.clear_type_cache();
     }
 
     /// Records a possible type lookup: an operation used the client directly, or a statement has an uncommon type or failed to prepare.

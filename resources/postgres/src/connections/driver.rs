@@ -41,8 +41,9 @@ pub trait Driver: Sized + Send + Sync + 'static {
     /// with the next statement returns false.
     fn is_closed(connection: &Self::Connection) -> bool;
 
-    /// Clears the driver's cache of prepared statements. Called when a connection through a pooler has begun a transaction, because the
-    /// session has no prepared statements. The default is for drivers without a cache.
+    /// Clears the driver's caches of prepared statements and types. Called when a connection through a pooler has begun a transaction,
+    /// because the session has no prepared statements, and after some rollbacks, because a migration may have outdated the caches. The
+    /// default is for drivers without a cache.
     fn forget_statements(
         _connection: &mut Self::Connection,
     ) -> impl Future<Output = Result<(), BoxError>> + Send {

@@ -80,6 +80,13 @@ pub(crate) fn is_stale<D: Driver>(error: &(dyn Error + 'static)) -> bool {
     causes(error).any(|one| D::routine(one) == Some("RevalidateCachedQuery"))
 }
 
+/// Whether the error is one that a cached statement gets after a migration has replaced the type of a parameter. Faulty SQL gets the same.
+pub(crate) fn is_type_mismatch<D: Driver>(error: &(dyn Error + 'static)) -> bool {
+    // No such assignment, cast, or operator; "cache lookup failed for type".
+    const CODES: [&str; 4] = ["42804", "42846", "42883", "XX000"];
+    matches!(causes(error).find_map(D::cause), Some(Cause::Server { code, .. }) if CODES.contains(&&*code))
+}
+
 /// Whether the server refused a statement with this code.
 pub(crate) fn has_code(error: &tokio_postgres::Error, code: &SqlState) -> bool {
     error.code() == Some(code)

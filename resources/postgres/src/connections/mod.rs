@@ -1,5 +1,6 @@
 //! Connections to the server: connection strings, TLS, drivers, pools, and the classification of errors.
 
+mod cache_expiry;
 pub(crate) mod connection;
 pub(crate) mod connection_string;
 pub(crate) mod driver;

@@ -11,6 +11,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout, timeout_at};
 use unanimo_participant::database::{IdleConnections, LoginWatch};
 
+use super::cache_expiry::CacheExpiry;
 use super::driver::{BoxError, Driver};
 use super::target::{ConnectionError, Target};
 
@@ -54,6 +55,7 @@ pub(crate) struct Lease<C> {
     pub(crate) application: Option<String>,
     /// Names of the statements that the session has prepared.
     pub(crate) statements: Vec<&'static str>,
+    pub(crate) caches: CacheExpiry,
     idle: Arc<IdleConnections<IdleConnection<C>>>,
     permit: OwnedSemaphorePermit,
 }
@@ -63,6 +65,7 @@ struct IdleConnection<C> {
     connection: C,
     application: Option<String>,
     statements: Vec<&'static str>,
+    caches: CacheExpiry,
     /// Whether the connection was never leased.
     is_new: bool,
 }
@@ -95,6 +98,7 @@ impl<D: Driver> Pool<D> {
             connection,
             application: None,
             statements: Vec::new(),
+            caches: CacheExpiry::default(),
             is_new: true,
         });
     }
@@ -173,6 +177,7 @@ impl<D: Driver> Pool<D> {
             connection,
             application,
             statements,
+            caches,
             is_new,
         } = match idle {
             Some(idle) => idle,
@@ -181,6 +186,7 @@ impl<D: Driver> Pool<D> {
                 connection: Box::pin(self.connect()).await?,
                 application: None,
                 statements: Vec::new(),
+                caches: CacheExpiry::default(),
                 is_new: true,
             },
         };
@@ -193,6 +199,7 @@ impl<D: Driver> Pool<D> {
             search_path: self.target.search_path.clone(),
             application,
             statements,
+            caches,
             idle: Arc::clone(&self.idle),
             permit,
         })
@@ -234,6 +241,7 @@ impl<C> Lease<C> {
             connection: self.connection,
             application: self.application,
             statements: self.statements,
+            caches: self.caches,
             is_new: false,
         });
         // Released last, so that the next user finds the connection.

@@ -101,6 +101,12 @@ impl Sql {
         &self.connection.client
     }
 
+    /// Clears the caches of statements and types. For the project's other crates.
+    #[doc(hidden)]
+    pub fn forget_statements(&self) {
+        self.connection.forget_all();
+    }
+
     /// Prepares a statement, which counts as unconfirmed until [`record_result`](Self::record_result) is called. If the operation drops
     /// the future before that, the server may still execute the statement.
     async fn prepare(&self, sql: &str) -> Result<Statement, Error> {
@@ -177,6 +183,11 @@ impl Driver for TokioPostgres {
 
     fn is_closed(sql: &Sql) -> bool {
         sql.connection.must_be_discarded()
+    }
+
+    async fn forget_statements(sql: &mut Sql) -> Result<(), BoxError> {
+        sql.connection.forget_all();
+        Ok(())
     }
 
     async fn run(sql: &mut Sql, statements: &str) -> Result<Vec<String>, BoxError> {

@@ -140,7 +140,9 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
 
 /// The failure for a stored operation that cannot be parsed. It is not final: a later version of the service may parse the operation.
 pub(super) fn unreadable(error: BoxError) -> Failure {
-    Failure::Refused(format!("cannot read the reserved operation: {error}"))
+    Failure::Refused(format!(
+        "cannot read the reserved operation: {error}; run a version of the service that can"
+    ))
 }
 
 /// Runs this library's statements in the SQL transaction of a service's method.

@@ -77,13 +77,17 @@ const REDO: &[u8] = &[2];
 /// `C` is the connection of the service's driver.
 pub trait Reservation<C = Sql>: Send + Sync + 'static {
     /// An operation of a transaction, as initiators send it.
+    ///
+    /// The operation is stored, and another version of the service may confirm or cancel it. So deploy a change to all processes before
+    /// initiators use it, and give new fields a default. With `#[serde(deny_unknown_fields)]`, a version that lacks a field refuses the
+    /// operation instead of cancelling a part of it.
     type Operation: DeserializeOwned + Send + Sync;
 
     /// Parses an operation. The default parses JSON. For any other format set `Operation` to `Vec<u8>`, and return the bytes.
     ///
     /// # Errors
     ///
-    /// An error is a No.
+    /// An error is a No. For an operation that is already reserved, its decision or expiry is retried until a process can parse it.
     fn read(operation: &[u8]) -> Result<Self::Operation, BoxError> {
         Ok(serde_json::from_slice(operation)?)
     }

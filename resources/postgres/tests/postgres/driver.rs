@@ -1,6 +1,8 @@
 //! The driver under test, and the SQL of the tests in that driver's style. Adapters for other drivers run the tests that depend on the
 //! driver, with their own version of this module.
 
+use bytes::BytesMut;
+use tokio_postgres::types::{IsNull, Kind, ToSql, Type, to_sql_checked};
 use unanimo_postgres::{BoxError, Sql};
 
 pub(crate) use unanimo_postgres::{Postgres, Sql as Connection, TokioPostgres as Driver};
@@ -39,4 +41,26 @@ pub(crate) async fn take_first_seat(sql: &mut Sql, traveller: &str) -> Result<i3
     let take = "update seats set traveller = $2 where seat = $1";
     sql.execute(take, &[&seat, &traveller]).await?;
     Ok(seat)
+}
+
+pub(crate) async fn insert_fare(sql: &mut Sql, class: &str) -> Result<(), BoxError> {
+    sql.execute("insert into fares values ($1)", &[&Class(class)])
+        .await?;
+    Ok(())
+}
+
+/// A label of the enum `class`. Checks the type's labels, as a derived `ToSql` does.
+#[derive(Debug)]
+struct Class<'a>(&'a str);
+
+impl ToSql for Class<'_> {
+    fn to_sql(&self, _: &Type, out: &mut BytesMut) -> Result<IsNull, BoxError> {
+        self.0.to_sql(&Type::TEXT, out)
+    }
+
+    fn accepts(class: &Type) -> bool {
+        matches!(class.kind(), Kind::Enum(labels) if labels.iter().any(|label| label == "first"))
+    }
+
+    to_sql_checked!();
 }

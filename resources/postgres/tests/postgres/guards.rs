@@ -149,23 +149,6 @@ async fn refusals_say_whether_a_retry_may_succeed() {
     assert!(reason.contains("malformed operation"), "{reason}");
 }
 
-#[tokio::test]
-async fn a_statement_invalidated_by_a_migration_causes_a_retryable_no() {
-    let world = World::new("outdated").await;
-    let postgres = world.start().await;
-    let insert = Script::new(&["insert into seats values (1, 'a') returning *"]);
-    let redo = yes(&postgres, 1, insert.bytes()).await;
-    postgres.abort(transaction(1), Some(redo)).await.unwrap();
-    let migration = "alter table seats add column note text";
-    world.client.batch_execute(migration).await.unwrap();
-    let reason = no(&postgres, 2, insert.bytes()).await;
-    assert!(
-        reason.starts_with("busy:") && reason.contains("0A000"),
-        "{reason}"
-    );
-    yes(&postgres, 3, insert.bytes()).await;
-}
-
 /// Hides the type of an error, as `anyhow` and `#[error(transparent)]` do.
 #[derive(Debug)]
 struct Transparent(BoxError);

@@ -36,6 +36,7 @@ mod journal;
 mod lockout;
 mod lost_answers;
 mod lost_cluster;
+mod migrations;
 mod pipelined_statements;
 mod pooled_processes;
 mod processes;
