@@ -11,6 +11,9 @@ use unanimo_core::{BUSY, HoldId, ParticipantId};
 
 use crate::ResourceError;
 
+/// Maximum number of holds that one query returns.
+const PAGE: usize = 10_000;
+
 /// The attempts of a process to release expired holds. Each attempt is a separate task, so that a release that hangs delays the others only
 /// briefly.
 pub(super) struct ExpiredHolds {
@@ -73,25 +76,53 @@ impl ExpiredHolds {
         Arc::strong_count(database) <= 1 + running
     }
 
-    /// Starts an attempt for each hold that `find` returns, as long as slots are free.
-    pub(super) async fn release<R>(
+    /// Releases the holds that `find` returns, page by page, until none is left or a page makes no progress.
+    pub(super) async fn release<F, R>(
         &self,
         participant: &ParticipantId,
-        find: impl Future<Output = Result<Vec<HoldId>, ResourceError>>,
+        find: impl Fn(usize) -> F,
         release: impl Fn(HoldId) -> R,
     ) -> Result<HoldSearch, ResourceError>
     where
+        F: Future<Output = Result<Vec<HoldId>, ResourceError>>,
         R: Future<Output = Result<bool, ResourceError>> + Send + 'static,
     {
         let mut attempts = self.attempts.lock().await;
-        let mut expired = find.await?;
+        loop {
+            let page = find(PAGE).await?;
+            let is_last = page.len() < PAGE;
+            let released = self
+                .release_page(participant, &mut attempts, page, &release)
+                .await;
+            if is_last || released == 0 {
+                return Ok(match attempts.is_empty() {
+                    true => HoldSearch::Complete,
+                    false => HoldSearch::Incomplete,
+                });
+            }
+        }
+    }
+
+    /// Starts an attempt for each hold, as long as slots are free. Returns how many have succeeded.
+    async fn release_page<R>(
+        &self,
+        participant: &ParticipantId,
+        attempts: &mut BTreeMap<HoldId, ExpiryTask>,
+        mut expired: Vec<HoldId>,
+        release: &impl Fn(HoldId) -> R,
+    ) -> usize
+    where
+        R: Future<Output = Result<bool, ResourceError>> + Send + 'static,
+    {
         {
             let found: BTreeSet<&HoldId> = expired.iter().collect();
             attempts.retain(|hold, attempt| attempt.is_running() || found.contains(hold));
         }
         // Holds whose release has failed come last, least recently tried first, because some may hang every time.
         expired.sort_by_key(|hold| attempts.get(hold).map(|attempt| attempt.begun));
-        let mut wait = self.wait;
+        let (mut wait, mut released) = (self.wait, 0);
+        // The running attempts are listed separately, because thousands of attempts may have failed.
+        let mut tasks: Vec<AbortHandle> = attempts.values().map(|attempt| attempt.task.clone()).collect();
         for hold in expired {
             let earlier = attempts.get(&hold);
             if earlier.is_some_and(ExpiryTask::is_running) {
@@ -99,18 +130,21 @@ impl ExpiredHolds {
             }
             // Retries leave one slot free for first attempts, unless there is only one slot.
             let headroom = usize::from(earlier.is_some() && self.parallel > 1);
-            if running(&attempts) + headroom >= self.parallel {
+            tasks.retain(|task| !task.is_finished());
+            if tasks.len() + headroom >= self.parallel {
                 break;
             }
             let releasing = await_release(participant.clone(), hold.clone(), release(hold.clone()));
             let begun = Instant::now();
             let releasing = tokio::spawn(releasing);
             let task = releasing.abort_handle();
+            tasks.push(task.clone());
             // Inserted before the wait, because this future may be dropped meanwhile.
             attempts.insert(hold.clone(), ExpiryTask { begun, task });
             match timeout(wait, releasing).await {
                 Ok(Ok(true)) => {
                     attempts.remove(&hold);
+                    released += 1;
                 }
                 // The attempt has failed or panicked.
                 Ok(_) => {}
@@ -118,10 +152,7 @@ impl ExpiredHolds {
                 Err(_) => wait /= 2,
             }
         }
-        Ok(match attempts.is_empty() {
-            true => HoldSearch::Complete,
-            false => HoldSearch::Incomplete,
-        })
+        released
     }
 }
 
@@ -146,6 +177,8 @@ async fn await_release(
 
 #[cfg(test)]
 mod tests {
+    use std::cell::RefCell;
+    use std::future::ready;
     use std::sync::atomic::{AtomicBool, Ordering};
 
     use tokio::time::sleep;
@@ -174,7 +207,7 @@ mod tests {
 
         async fn release_all(&self, expired: &ExpiredHolds) {
             let participant = ParticipantId::new("stock").unwrap();
-            let find = async { Ok::<_, ResourceError>(self.holds.lock().unwrap().clone()) };
+            let find = |_| ready(Ok(self.holds.lock().unwrap().clone()));
             let release = |hold: HoldId| {
                 let database = self.clone();
                 async move {
@@ -212,6 +245,24 @@ mod tests {
         database.add("third");
         database.release_all(&expired).await;
         assert!(!database.has("third"));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_search_continues_after_a_full_page_unless_all_releases_fail() {
+        let (participant, expired) = ("stock".parse().unwrap(), ExpiredHolds::new(8, OPERATION_TIMEOUT));
+        let holds = RefCell::new(BTreeSet::from_iter(
+            (0..=PAGE).map(|n| HoldId::new(&n.to_string()).unwrap()),
+        ));
+        let find = |limit| ready(Ok(holds.borrow().iter().take(limit).cloned().collect()));
+        let failing = expired.release(&participant, find, |_| {
+            ready(Err(ResourceError::unavailable("deadlock")))
+        });
+        assert_eq!(failing.await.unwrap(), HoldSearch::Incomplete);
+        let working = expired.release(&participant, find, |hold| {
+            ready(Ok(holds.borrow_mut().remove(&hold)))
+        });
+        assert_eq!(working.await.unwrap(), HoldSearch::Complete);
+        assert!(holds.borrow().is_empty());
     }
 
     #[tokio::test(start_paused = true)]

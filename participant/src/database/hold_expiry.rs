@@ -84,17 +84,19 @@ impl HoldExpiry {
         }
     }
 
-    /// Calls `release` for each hold that `find` returns. Searches are serialized, so that a later one finds nothing left to do.
+    /// Calls `release` for each expired hold. `find` returns the oldest ones, up to a limit. Searches are serialized, so that a later one
+    /// finds nothing left to do.
     ///
     /// # Errors
     ///
     /// The error of `find`. Errors of `release` are logged, and a later search retries these holds.
-    pub async fn search<R>(
+    pub async fn search<F, R>(
         &self,
-        find: impl Future<Output = Result<Vec<HoldId>, ResourceError>>,
+        find: impl Fn(usize) -> F,
         release: impl Fn(HoldId) -> R,
     ) -> Result<HoldSearch, ResourceError>
     where
+        F: Future<Output = Result<Vec<HoldId>, ResourceError>>,
         R: Future<Output = Result<bool, ResourceError>> + Send + 'static,
     {
         self.expired_holds.release(&self.participant, find, release).await
@@ -131,11 +133,11 @@ mod tests {
         let (second, begun) = (Duration::from_secs(1), Instant::now());
         let expiry = HoldExpiry::new("stock".parse().unwrap(), 4, 10 * second, second);
         expiry.enable(ready(Ok(()))).await.unwrap();
-        let find = async || {
+        let find = async |_| {
             sleep(second).await;
             Ok(Vec::new())
         };
-        let refuse = |_| expiry.make_room("sold out", expiry.search(find(), |_| ready(Ok(true))));
+        let refuse = |_| expiry.make_room("sold out", expiry.search(find, |_| ready(Ok(true))));
         assert_eq!(
             join_all((0..20).map(refuse)).await,
             [Some(HoldSearch::Complete); 20]

@@ -99,10 +99,11 @@ pub(super) fn settle(names: &Names, transaction: TransactionId, settlement: Sett
     }
 }
 
-/// Reads expired holds, the oldest first, each with the transaction that has promised it.
-pub(super) fn overdue(names: &Names, limit: u64) -> String {
+/// Reads expired holds, the oldest first. Omits promised ones, which could fill the page; the release checks again under the lock.
+pub(super) fn overdue(names: &Names, limit: usize) -> String {
     format!(
-        "select hold, transaction from {TABLE} where participant = '{}' and expires <= utc_timestamp(6) order by expires limit {limit}",
+        "select hold from {TABLE} where participant = '{}' and expires <= utc_timestamp(6) and transaction is null \
+         order by expires limit {limit}",
         names.owner()
     )
 }

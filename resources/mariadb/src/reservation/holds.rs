@@ -15,7 +15,7 @@ use unanimo_participant::{Bytes, ResourceError, TransactionId};
 use super::cancelled_call::kill_if_cancelled;
 use super::decision::{End, unreadable};
 use super::{Reservation, Reservations, hold_table};
-use crate::branch::database::{BATCH, Database};
+use crate::branch::database::Database;
 use crate::check::{create_table, with_check_timeout};
 use crate::connections::deadline::unavailable;
 use crate::connections::failure::{BoxError, Failure};
@@ -255,14 +255,16 @@ impl<R: Reservation> Reservations<R> {
     /// Releases all expired holds.
     async fn end_expired(&self) -> Result<HoldSearch, ResourceError> {
         let database = &self.database;
-        let find = async {
+        let find = |limit| async move {
             let list = format!(
                 "{READ_COMMITTED}; {}; commit",
-                hold_table::overdue(database.names(), BATCH)
+                hold_table::overdue(database.names(), limit)
             );
-            let (session, overdue) = database.begin_hold::<(String, Option<String>)>(&list).await?;
+            let (session, overdue) = database.begin_hold::<String>(&list).await?;
             session.end();
-            Ok::<Vec<HoldId>, ResourceError>(overdue.into_iter().filter_map(expired_hold_id).collect())
+            Ok::<Vec<HoldId>, ResourceError>(
+                overdue.into_iter().filter_map(|hold| hold.parse().ok()).collect(),
+            )
         };
         let release = |hold: HoldId| {
             let reservations = self.clone();
@@ -313,19 +315,6 @@ impl<R: Reservation> Reservations<R> {
             }
         }
     }
-}
-
-/// The id of an expired hold. None if the hold was promised. `release_hold` checks this again after it has locked the row.
-fn expired_hold_id((hold, transaction): (String, Option<String>)) -> Option<HoldId> {
-    let promised_by: Option<TransactionId> = transaction.map(|id| id.parse()).transpose().ok()?;
-    let state = Hold {
-        promised_by,
-        is_overdue: true,
-    };
-    if state.has_expired() {
-        return hold.parse().ok();
-    }
-    None
 }
 
 /// Locks the row of a hold, and reads its operation and state.

@@ -410,3 +410,17 @@ async fn a_hold_that_is_being_taken_blocks_its_duplicates_but_no_other_hold() {
     let (votes, ()) = tokio::join!(join_all((0..3).map(duplicate)), others);
     assert_eq!((votes, world.lamps().await), (vec![Vote::Yes; 3], (19, 0)));
 }
+
+#[tokio::test]
+async fn a_page_of_promised_holds_does_not_hide_an_expired_one() {
+    let world = World::new("promised_page").await;
+    let holds = world.reserving().await.holds().await.unwrap();
+    assert!(try_hold(&holds, &id("cart-1"), "lamp", Duration::ZERO).await);
+    let add_promised = format!(
+        "update stock set free = 0; \
+         insert into unanimo_holds select participant, seq, '', expires - interval 1 hour, '{}' from unanimo_holds, seq_1_to_10000",
+        transaction(1)
+    );
+    world.run(&add_promised).await;
+    assert!(try_hold(&holds, &id("cart-2"), "lamp", HOUR).await);
+}

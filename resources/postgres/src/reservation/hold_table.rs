@@ -101,11 +101,12 @@ pub(super) fn settle(names: &Names, transaction: TransactionId, settlement: Sett
     }
 }
 
-/// Reads expired holds, the oldest first, each with the transaction that has promised it.
+/// Reads expired holds, the oldest first. Omits promised ones, which could fill the page; the release checks again under the lock.
 pub(super) fn overdue(names: &Names, limit: usize) -> String {
     let participant = literal(&names.owner());
     format!(
-        "select hold, transaction from {TABLE} where participant = {participant} and expires <= now() order by expires limit {limit}"
+        "select hold from {TABLE} where participant = {participant} and expires <= now() and transaction is null \
+         order by expires limit {limit}"
     )
 }
 

@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::timeout;
-use tokio_postgres::SimpleQueryRow;
 use unanimo_core::{BUSY, Hold, HoldId, IdError, Vote};
 use unanimo_participant::database::{HoldExpiry, HoldSearch};
 use unanimo_participant::{Bytes, ResourceError, TransactionId};
@@ -24,7 +23,7 @@ use crate::connections::failure::Failure;
 use crate::connections::sql::TokioPostgres;
 use crate::database::Database;
 use crate::marks;
-use crate::server::{BATCH, TIMEOUT};
+use crate::server::TIMEOUT;
 
 /// Holds of a service's customers, which reserve resources before an order. Clones share their connections.
 ///
@@ -235,9 +234,14 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
     /// Releases all expired holds.
     async fn end_expired(&self) -> Result<HoldSearch, ResourceError> {
         let server = self.database.server();
-        let find = async {
-            let overdue = server.rows(&hold_table::overdue(&server.names, BATCH)).await?;
-            Ok::<Vec<HoldId>, ResourceError>(overdue.iter().filter_map(expired_hold_id).collect())
+        let find = |limit| async move {
+            let overdue = server.rows(&hold_table::overdue(&server.names, limit)).await?;
+            Ok::<Vec<HoldId>, ResourceError>(
+                overdue
+                    .iter()
+                    .filter_map(|row| column(Some(row), 0).parse().ok())
+                    .collect(),
+            )
         };
         let release = |hold: HoldId| {
             let reservations = self.clone();
@@ -309,18 +313,6 @@ impl ReleaseCause {
             Self::Expiry => hold.has_expired(),
         }
     }
-}
-
-/// The id of an expired hold. None if the hold was promised. `release_hold` checks this again after it has locked the row.
-fn expired_hold_id(row: &SimpleQueryRow) -> Option<HoldId> {
-    let state = Hold {
-        promised_by: read_transaction(column(Some(row), 1)).ok()?,
-        is_overdue: true,
-    };
-    if state.has_expired() {
-        return column(Some(row), 0).parse().ok();
-    }
-    None
 }
 
 fn read_transaction(column: &str) -> Result<Option<TransactionId>, IdError> {

@@ -8,7 +8,7 @@ use unanimo_postgres::Vote;
 
 use crate::holds::{HOUR, id, order, try_hold};
 use crate::reservations::take_lamp;
-use crate::support::{HANG, Plan, TIMEOUT, World, commit, no, yes};
+use crate::support::{HANG, Plan, TIMEOUT, World, commit, no, transaction, yes};
 
 const ITEMS: usize = 7;
 const IN_STOCK: usize = 4;
@@ -124,4 +124,24 @@ async fn concurrent_customers_get_exactly_one_hold_for_each_item_in_stock() {
         ITEMS * IN_STOCK
     );
     world.wait_until(&all).await;
+}
+
+#[tokio::test]
+async fn a_page_of_promised_holds_does_not_hide_an_expired_one() {
+    let world = World::with_one_lamp("promised_page").await;
+    let holds = world.reserving().await.holds().await.unwrap();
+    holds
+        .hold(&id("cart-1"), take_lamp(), Duration::ZERO)
+        .await
+        .unwrap();
+    let add_promised = format!(
+        "insert into unanimo_holds select participant, n, '', expires - interval '1 hour', '{}' \
+         from unanimo_holds, generate_series(1, 10000) n",
+        transaction(1)
+    );
+    assert_eq!(world.client.execute(&add_promised, &[]).await.unwrap(), 10_000);
+    assert_eq!(
+        holds.hold(&id("cart-2"), take_lamp(), HOUR).await.unwrap(),
+        Vote::Yes
+    );
 }
