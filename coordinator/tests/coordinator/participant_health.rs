@@ -13,6 +13,8 @@ use crate::cluster::{
 };
 use crate::initiator::submit_until_decided;
 use tokio::task::JoinHandle;
+use tonic::transport::Server;
+use tonic::transport::server::TcpIncoming;
 use unanimo_core::{Decision, Vote};
 use unanimo_proto::v1::participant_status::Health;
 use unanimo_proto::v1::{self, coordinator_client::CoordinatorClient};
@@ -229,4 +231,38 @@ async fn faulty_replies_of_a_participant_are_logged_and_reported() {
         let lines = log.lines(&["WARN", "participant=a", a.address(), text]);
         assert_eq!(lines.len(), 1, "{text}: {lines:?}");
     }
+}
+
+#[tokio::test]
+async fn an_address_that_another_service_has_taken_over_is_avoided_and_logged_once() {
+    let (log, cluster) = (Log::start(), TestCluster::start(1).await);
+    let incoming = TcpIncoming::bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let reused = incoming.local_addr().unwrap().to_string();
+    let (_, other_service) = tonic_health::server::health_reporter();
+    tokio::spawn(Server::builder().serve_with_incoming(other_service, incoming));
+    let bank = TestParticipant::start_unregistered("bank").await;
+    bank.register_processes(&cluster, 1, &[bank.address(), &reused])
+        .await;
+    let client = cluster.coordinator(0).await;
+    let is_avoided = async || {
+        let participant = cluster.poll_status(0).await?.participants.into_iter().next()?;
+        Some(participant.failing_addresses.contains(&reused))
+    };
+    for _ in 0..2 {
+        eventually("a call to the other service", async || {
+            let reply = submit(&client, &bank, 60_000).await.unwrap();
+            assert_eq!(Outcome::try_from(reply.outcome).unwrap().0, Decision::Commit);
+            is_avoided().await?.then_some(())
+        })
+        .await;
+        eventually("it answers a probe", async || {
+            (!is_avoided().await?).then_some(())
+        })
+        .await;
+    }
+    let logged = log.lines(&["participant address", &reused]);
+    assert!(
+        matches!(&logged[..], [line] if line.contains("failing")),
+        "{logged:?}"
+    );
 }

@@ -26,7 +26,6 @@ use super::health::{FaultyReply, HealthRegistry, HealthReport, ParticipantHealth
 use super::messages::{MemberCall, Messages};
 use crate::driver::transaction_usage::TransactionUsage;
 use crate::metrics::{self, IgnoredReply, Reply};
-use crate::misdirection::is_misdirected;
 use crate::raft::Replica;
 
 /// Maximum length of the reason in a No vote.
@@ -179,6 +178,9 @@ impl Participants {
                 false => error,
             });
         connection.note_health(call.reply(), &input);
+        if input.is_ok() && connection.end_probation() {
+            tracing::info!(%participant, address = connection.address(), "participant address reachable again");
+        }
         input
     }
 
@@ -402,7 +404,7 @@ impl Participants {
             return error;
         };
         let Addresses::Shared(addresses) = &registration.addresses else {
-            if is_misdirected(&error) {
+            if failover::has_reached_other_service(&error) {
                 self.replace_misdirected(participant, connection);
             }
             return error;
@@ -413,7 +415,10 @@ impl Participants {
         let current = known.iter_mut().find(|known| Arc::ptr_eq(known, connection));
         if let Some(current) = current.filter(|current| current.is_dead() || !current.is_failing()) {
             let address = connection.address();
-            let failing = FailingAddress::new(participant.clone(), address, &error);
+            if !current.is_on_probation() {
+                failing_address::log_failure(participant, address, &error);
+            }
+            let failing = FailingAddress::new(participant.clone());
             match self.connect(participant, address, Some(failing)) {
                 Ok(probed) => *current = probed,
                 Err(error) => return error,

@@ -1,6 +1,7 @@
 //! Connection to one participant: a multiplexed stream, and unary calls as fallback.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -32,6 +33,7 @@ pub(super) struct ParticipantConnection {
     stream: StreamClient<Participants>,
     health: Arc<ParticipantHealth>,
     liveness: Liveness,
+    is_on_probation: AtomicBool,
     /// The connector's [renewals](unanimo_proto::transport::Connector::renewals) when this connection was made.
     renewals: u64,
     age: ConnectionAge,
@@ -45,6 +47,7 @@ impl ParticipantConnection {
         health: Arc<ParticipantHealth>,
         failing: Option<FailingAddress>,
     ) -> Self {
+        let is_on_probation = AtomicBool::new(failing.is_some());
         let liveness = Liveness::watch(channel.clone(), failing);
         let client = ParticipantClient::with_interceptor(channel, identity)
             .max_decoding_message_size(MAX_MESSAGE_BYTES)
@@ -71,6 +74,7 @@ impl ParticipantConnection {
             stream,
             health,
             liveness,
+            is_on_probation,
             renewals,
             age: ConnectionAge::start(),
         }
@@ -107,6 +111,16 @@ impl ParticipantConnection {
     /// Whether calls should avoid this address while another one answers.
     pub(super) fn is_failing(&self) -> bool {
         self.liveness.is_failing()
+    }
+
+    /// Whether no call has succeeded since the address failed. A probe does not count, because any gRPC server answers it.
+    pub(super) fn is_on_probation(&self) -> bool {
+        self.is_on_probation.load(Ordering::Relaxed)
+    }
+
+    /// Records a successful call. True if it is the first since the address failed.
+    pub(super) fn end_probation(&self) -> bool {
+        self.is_on_probation() && self.is_on_probation.swap(false, Ordering::Relaxed)
     }
 
     /// Returns a guard that the caller holds until a call that was [sent](Self::send) has its reply.

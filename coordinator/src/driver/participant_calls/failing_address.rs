@@ -13,30 +13,26 @@ use crate::metrics;
 /// An address that gets no calls while others answer. The gauge of failing addresses counts it until this guard is dropped.
 pub(super) struct FailingAddress {
     participant: ParticipantId,
-    address: String,
 }
 
 impl FailingAddress {
-    pub(super) fn new(participant: ParticipantId, address: &str, error: &Status) -> Self {
-        if reason_of(error) == Some(ErrorReason::ShuttingDown) {
-            tracing::info!(%participant, address, "participant process stopping; using its other addresses");
-        } else {
-            tracing::warn!(%participant, address, error = describe(error), "participant address failing; using its other addresses");
-        }
+    pub(super) fn new(participant: ParticipantId) -> Self {
         metrics::set_address_failing(&participant, true);
-        let address = address.to_owned();
-        Self { participant, address }
-    }
-
-    pub(super) fn log_recovery(self) {
-        let Self { participant, address } = &self;
-        tracing::info!(%participant, address, "participant address reachable again");
+        Self { participant }
     }
 }
 
 impl Drop for FailingAddress {
     fn drop(&mut self) {
         metrics::set_address_failing(&self.participant, false);
+    }
+}
+
+pub(super) fn log_failure(participant: &ParticipantId, address: &str, error: &Status) {
+    if reason_of(error) == Some(ErrorReason::ShuttingDown) {
+        tracing::info!(%participant, address, "participant process stopping; using its other addresses, if any");
+    } else {
+        tracing::warn!(%participant, address, error = describe(error), "participant address failing; using its other addresses, if any");
     }
 }
 

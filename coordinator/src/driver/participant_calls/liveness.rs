@@ -71,7 +71,7 @@ impl Liveness {
             if let Some(failing) = failing {
                 let channel = channel.clone();
                 watched.until_replies(move || probe(channel.clone())).await;
-                failing.log_recovery();
+                drop(failing);
             }
             watched.until_dead(move || probe(channel.clone())).await;
         });
