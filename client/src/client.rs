@@ -11,7 +11,7 @@ use unanimo_core::mutants::{self, Mutant};
 use unanimo_core::table::ClusterIdentity;
 use unanimo_core::{
     AbortReason, Address, CallEnd, ClusterId, Decision, EarlierCall, IdempotencyKey, Limits, Members,
-    Operation, ParticipantId, TransactionId,
+    Operation, ParticipantId, Position, TransactionId,
 };
 use unanimo_proto::identity::{Caller, IdentityHeader};
 use unanimo_proto::transport::{
@@ -19,8 +19,8 @@ use unanimo_proto::transport::{
 };
 use unanimo_proto::v1;
 use unanimo_proto::{
-    ErrorReason, Inquiry, InquiryAnswer, Outcome, RegisterMessage, Registering, add_version, members_to_wire,
-    operation_branches, transaction_from_wire, whole_milliseconds,
+    ErrorReason, Inquiry, InquiryAnswer, Outcome, RegisterMessage, Registering, RegistrationReceipt,
+    add_version, members_to_wire, operation_branches, transaction_from_wire, whole_milliseconds,
 };
 use unanimo_trace::{Span, SpanKind};
 
@@ -438,13 +438,13 @@ impl Client {
         self.register_at(&registering.into(), timeout).await.map(drop)
     }
 
-    /// As [`register`](Self::register). Returns the identity of the cluster, if it has one, and the revoked certificates.
+    /// As [`register`](Self::register). Returns the reply.
     #[doc(hidden)]
     pub async fn register_at(
         &self,
         registering: &RegisterMessage,
         timeout: Duration,
-    ) -> Result<(Option<ClusterIdentity>, BTreeSet<SerialNumber>), CallError> {
+    ) -> Result<RegistrationReceipt, CallError> {
         let request = registering.to_wire(&self.options.cluster);
         let call = async |mut node: NodeClient, mut request: Request<v1::RegisterRequest>| {
             add_version(request.metadata_mut());
@@ -456,7 +456,11 @@ impl Client {
             };
             let revoked = reply.revoked.iter().map(|serial| serial.parse::<SerialNumber>());
             let revoked = revoked.collect::<Result<BTreeSet<_>, _>>();
-            Ok((identity, revoked.map_err(malformed)?))
+            Ok(RegistrationReceipt {
+                identity,
+                revoked: revoked.map_err(malformed)?,
+                later_position: (reply.later_position > 0).then_some(Position(reply.later_position)),
+            })
         };
         self.attempts
             .retry_unary(timeout, request, call)

@@ -218,8 +218,11 @@ pub enum Doom {
         /// What is wrong with the branch report.
         problem: String,
     },
-    /// A participant restarted after it had joined, and lost its work.
-    #[error("participant {participant} restarted between two calls and lost its work")]
+    /// A participant restarted after it had joined, and lost its work; or a call reached another of its processes.
+    #[error(
+        "participant {participant} restarted between two calls and lost its work, or the calls reached different processes: send all \
+         calls of a transaction to one process"
+    )]
     Restarted {
         /// The participant that lost its work.
         participant: ParticipantId,

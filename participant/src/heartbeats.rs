@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::{Notify, oneshot};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use crate::branch::{Branches, Dependencies};
 use crate::lifecycle::Lifecycle;
@@ -15,6 +15,9 @@ use crate::{ParticipantOptions, ResourceError};
 
 /// Time without a successful heartbeat after which the process reports that it is not ready.
 const READINESS_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Interval of the warnings while another process has this one's address. A dead predecessor stays listed for a shorter time.
+const ADDRESS_CONFLICT_INTERVAL: Duration = Duration::from_secs(15);
 
 pub(crate) struct Heartbeats {
     shared: Arc<SharedCalls>,
@@ -95,6 +98,7 @@ impl Heartbeats {
     }
 
     async fn keep_sending(&self) {
+        let mut conflict_since = None;
         loop {
             let _ = timeout(HEARTBEAT_INTERVAL, self.requested.notified()).await;
             let mut status = self.status.lock().await;
@@ -104,6 +108,7 @@ impl Heartbeats {
             let waiters = std::mem::take(&mut *self.waiters());
             if let Some(state) = self.send(&mut status).await {
                 self.apply(&state);
+                self.check_address(&state, &mut conflict_since);
                 self.succeeded.notify_one();
                 for waiter in waiters {
                     let _ = waiter.send(state.clone());
@@ -143,6 +148,21 @@ impl Heartbeats {
         if state.is_confirmed && !self.lifecycle.is_registered() {
             tracing::info!(%participant, %generation, "registered");
             self.lifecycle.register();
+        }
+    }
+
+    /// Warns if another process has the same address, because no Prepare can be relayed between the two.
+    fn check_address(&self, state: &SharedState, conflict_since: &mut Option<Instant>) {
+        let (participant, address) = (&self.options.name, &self.options.address);
+        let processes = state.addresses.iter().filter(|listed| *listed == address).count();
+        if processes < 2 {
+            *conflict_since = None;
+        } else if conflict_since.get_or_insert_with(Instant::now).elapsed() >= ADDRESS_CONFLICT_INTERVAL {
+            *conflict_since = None;
+            tracing::warn!(
+                %participant, address, processes,
+                "several processes have one address, so interactive transactions time out; start each with its own, not a load balancer's"
+            );
         }
     }
 

@@ -25,7 +25,7 @@ use crate::failure_log::FailureLog;
 use crate::shared_journal::SharedState;
 
 /// Maximum number of cached channels. A full cache is cleared, because some channels lead to processes that have died.
-const MAX_CHANNELS: usize = 64;
+const MAX_CHANNELS: usize = 256;
 
 /// Timeout of a query for a branch. The caller retries with a new list of processes, because this one may have died.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
@@ -166,9 +166,8 @@ impl Peers {
 
     /// Updates the list of the other processes.
     pub(crate) fn note_heartbeat(&self, state: &SharedState, own_address: &str) {
-        let others = state.addresses.iter().filter(|address| *address != own_address);
         self.list()
-            .note_heartbeat(state.witness.generation, others.cloned().collect());
+            .note_heartbeat(state.witness.generation, &state.addresses, own_address);
     }
 
     /// Asks all other processes for a lost cluster's decision. Each answers only once it has adopted the same cluster as this one.
@@ -177,7 +176,8 @@ impl Peers {
             if let Some(omitted) = self.failures.admit() {
                 tracing::warn!(
                     %transaction, omitted,
-                    "vote delayed until the list of the participant's processes is stable; if this lasts, check the database's latency"
+                    "vote delayed until the list of the participant's processes is stable; if this lasts, check the database's latency, \
+                     and that each process has its own address"
                 );
             }
             return UnappliedDecision::Unknown;

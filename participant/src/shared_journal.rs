@@ -114,8 +114,8 @@ pub struct SharedState {
     pub identity: Option<ClusterIdentity>,
     /// The watermark: transactions below this id are closed.
     pub closed: Option<TransactionId>,
-    /// The addresses of all live processes, sorted. Read no earlier than `identity`, because an unlisted process is not asked for the
-    /// decisions of a lost cluster.
+    /// The address of each live process, sorted, with duplicates. Read no earlier than `identity`, because an unlisted process is not asked
+    /// for the decisions of a lost cluster.
     pub addresses: Vec<String>,
 }
 

@@ -69,8 +69,7 @@ impl Coordinator for UndecidedCoordinator {
     async fn register(&self, _: Request<v1::RegisterRequest>) -> Result<Response<v1::RegisterReply>, Status> {
         Ok(Response::new(v1::RegisterReply {
             cluster: CLUSTER.to_owned(),
-            identity: String::new(),
-            revoked: Vec::new(),
+            ..v1::RegisterReply::default()
         }))
     }
 

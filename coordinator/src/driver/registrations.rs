@@ -4,8 +4,8 @@ use std::net::{Ipv4Addr, Ipv6Addr};
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use unanimo_core::table::{Addresses, Command, CommandResult, Horizon, View as _};
-use unanimo_core::{Address, Generation, ParticipantId};
-use unanimo_proto::RegisterMessage;
+use unanimo_core::{Address, Generation, ParticipantId, Position};
+use unanimo_proto::{RegisterMessage, RegistrationPurpose};
 
 use super::state::DriverState;
 use super::{Driver, DriverError};
@@ -33,16 +33,17 @@ impl Drop for PendingRegistration<'_> {
 
 impl Driver {
     /// Records the addresses of a participant and the end position of its journal (R11). A wildcard host, such as `0.0.0.0`, is replaced by
-    /// `origin`, the host that sent the registration.
+    /// `origin`, the host that sent the registration. Returns the position that has overtaken a renewal, if any.
     pub(crate) async fn register(
         &self,
         registering: RegisterMessage,
         origin: Option<&str>,
-    ) -> Result<(), DriverError> {
+    ) -> Result<Option<Position>, DriverError> {
         self.shared.leader_term()?;
         let RegisterMessage {
             participant,
             mut registration,
+            purpose,
         } = registering;
         self.shared.check_level(&participant, &registration.addresses)?;
         if let Addresses::One(address) = &mut registration.addresses {
@@ -63,7 +64,12 @@ impl Driver {
                     .participants
                     .drop_stale_connections(&participant, &offered.addresses);
                 tracing::info!(%participant, address = %offered.addresses, generation = %offered.witness.generation, "registered");
-                Ok(())
+                Ok(None)
+            }
+            CommandResult::Outdated { known }
+                if purpose == RegistrationPurpose::Renewal && offered.is_overtaken_by(&known) =>
+            {
+                Ok(Some(known.witness.position))
             }
             CommandResult::Outdated { known } if known.is_lost() => Err(DriverError::Outdated(format!(
                 "participant {participant} was removed because its data was lost, and no copy of it may run: give the service a new \

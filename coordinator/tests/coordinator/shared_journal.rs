@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use crate::cluster::{
     Attempts, Behaviour, ReceivedMessage, TestCluster, TestParticipant, eventually, free_port,
-    new_transaction, submit_request, until_known,
+    new_transaction, registration, submit_request, until_known,
 };
 use tokio::runtime::Runtime;
 use unanimo_core::{Decision, TransactionId, Vote};
-use unanimo_proto::v1::{self, participant_status::Health};
+use unanimo_proto::v1::{self, participant_status::Health, register_request::Purpose};
 use unanimo_proto::{ErrorReason, Outcome, reason_of};
 
 /// A process with a runtime of its own, so that it can die or hang.
@@ -380,4 +380,32 @@ async fn a_switch_to_or_from_a_folder_is_refused_with_its_own_remedy() {
         refused.message().contains("last ran without a data folder"),
         "{refused}"
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_an_unchanged_renewal_may_be_overtaken() {
+    let cluster = TestCluster::start(3).await;
+    register(&cluster, "orders", ["a:1"], 9).await.unwrap();
+    let refused = Err(Some(ErrorReason::Outdated));
+    for node in 0..3 {
+        let mut client = cluster.coordinator(node).await;
+        for (purpose, address, generation, position, expected) in [
+            (Purpose::Renewal, "a:1", 1, 9, Ok(0)),
+            (Purpose::Renewal, "a:1", 1, 8, Ok(9)),
+            (Purpose::Renewal, "b:1", 1, 8, refused),
+            (Purpose::Renewal, "a:1", 2, 8, refused),
+            (Purpose::Unspecified, "a:1", 1, 8, refused),
+        ] {
+            let request = v1::RegisterRequest {
+                generation,
+                position,
+                shared_addresses: vec![address.to_owned()],
+                purpose: purpose.into(),
+                ..registration("orders", "")
+            };
+            let reply = until_known(async || client.register(request.clone()).await).await;
+            let later = reply.map(|reply| reply.get_ref().later_position);
+            assert_eq!(later.map_err(|error| reason_of(&error)), expected, "{request:?}");
+        }
+    }
 }

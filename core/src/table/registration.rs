@@ -43,7 +43,7 @@ pub enum Addresses {
     ///
     /// The generation and the positions belong to the journal, not to a process. So all processes register the same generation, and any of
     /// them registers the whole set when it changes. Each change of the set advances the journal position, as a promise does. So the table
-    /// refuses a delayed registration as outdated, and never restores an earlier set.
+    /// refuses a registration that the network has delayed. A process that registers a stale set corrects it after its next heartbeat.
     Shared(BTreeSet<String>),
 }
 
@@ -60,6 +60,14 @@ impl RegistryEntry {
     /// Whether the participant's data is lost.
     pub fn is_lost(&self) -> bool {
         self.witness == LAST
+    }
+
+    /// Whether `known` differs from this registration only by a later position. Either a vote has overtaken the registration, or it comes
+    /// from an old copy of the data; only the participant's journal shows which.
+    pub fn is_overtaken_by(&self, known: &Self) -> bool {
+        self.addresses == known.addresses
+            && self.witness.generation == known.witness.generation
+            && self.witness.position < known.witness.position
     }
 
     /// Whether the participant was removed. Its witness is kept.

@@ -115,6 +115,21 @@ impl Branches {
         self.step_unless(transaction, input, requester, |_, _, _| false);
     }
 
+    /// As [`step`](Self::step), but refuses the input if the participant has left the sending cluster. Checked under the shard's lock,
+    /// because the participant may have reported to the next cluster that it knows no decision.
+    pub(crate) fn step_unless_replaced(
+        self: &Arc<Self>,
+        transaction: TransactionId,
+        input: BranchInput,
+        requester: Requester,
+        is_replaced: impl FnOnce() -> bool,
+    ) {
+        if let Some((_, requester)) = self.step_unless(transaction, input, requester, |_, _, _| is_replaced())
+        {
+            requester.refuse(Refusal::ClusterReplaced);
+        }
+    }
+
     /// As [`step`](Self::step), but returns the input and its requester if `defer` is true. `defer` gets the same entry and time as the
     /// step.
     pub(super) fn step_unless(
@@ -347,6 +362,14 @@ impl Branches {
 
     /// Aborts all joined work before its deadline.
     pub(crate) fn abort_joined(self: &Arc<Self>) {
+        for transaction in self.joined() {
+            // Unlike an Abort, this input has no effect on a branch that has begun to vote meanwhile.
+            self.step(transaction, BranchInput::DeadlinePassed, Requester::Internal);
+        }
+    }
+
+    /// The interactive transactions that have not begun to vote.
+    pub(crate) fn joined(&self) -> Vec<TransactionId> {
         let mut joined = Vec::new();
         for shard in self.shards.each() {
             let entries = shard
@@ -354,10 +377,7 @@ impl Branches {
                 .filter(|(_, entry)| entry.branch.join_deadline().is_some());
             joined.extend(entries.map(|(transaction, _)| *transaction));
         }
-        for transaction in joined {
-            // Unlike an Abort, this input has no effect on a branch that has begun to vote meanwhile.
-            self.step(transaction, BranchInput::DeadlinePassed, Requester::Internal);
-        }
+        joined
     }
 
     fn count_finish(&self, entry: &Entry) {

@@ -7,7 +7,6 @@ use std::sync::Arc;
 
 use tokio::time::{Instant, timeout_at};
 use tokio_util::task::TaskTracker;
-use unanimo_core::table::ClusterIdentity;
 use unanimo_core::{Branch, BranchInput, ParticipantId, TransactionId, Vote};
 use unanimo_trace::Span;
 
@@ -82,11 +81,12 @@ impl SharedBranches {
         let (this, span, identity) = (Arc::clone(self), Span::current(), self.shared.identity());
         spawn_tracked(&self.lifecycle, &self.tasks, async move {
             let until = requester.waits_until().unwrap_or_else(Instant::now);
-            // Both are cancel-safe; the caller retries.
+            // All are cancel-safe; the caller retries.
             let found = tokio::select! {
                 biased;
                 reason = this.lifecycle.stopped() => Err(Refusal::Stopped(reason)),
                 found = timeout_at(until, this.lookups.find_source(transaction, &input)) => found.unwrap_or(Err(Refusal::StillPending)),
+                () = this.shared.grace_period_ended(&this.lifecycle) => Err(Refusal::ShuttingDown),
             };
             match found {
                 Ok(AnswerSource::Peer(vote)) => {
@@ -101,30 +101,16 @@ impl SharedBranches {
                 }
                 Ok(AnswerSource::Detached(branch)) => this.branches.step_detached(branch, input, requester),
                 Ok(AnswerSource::LocalBranch) => {
-                    span.enter(|| this.step_for(identity, transaction, input, requester))
+                    let is_replaced = || this.shared.is_replaced(identity);
+                    span.enter(|| {
+                        this.branches
+                            .step_unless_replaced(transaction, input, requester, is_replaced)
+                    });
+                    this.branches.note_waiter();
                 }
                 Err(refused) => requester.refuse(refused),
             }
         });
-    }
-
-    /// Steps the branch, unless the sending cluster was replaced during the lookup. A peer may have voted in the meantime, relying on this
-    /// process having no decision.
-    fn step_for(
-        &self,
-        sender: Option<ClusterIdentity>,
-        transaction: TransactionId,
-        input: BranchInput,
-        requester: Requester,
-    ) {
-        let is_replaced = |_: &Entry, _: &BranchInput, _| self.shared.is_replaced(sender);
-        match self
-            .branches
-            .step_unless(transaction, input, requester, is_replaced)
-        {
-            Some((_, requester)) => requester.refuse(Refusal::ClusterReplaced),
-            None => self.branches.note_waiter(),
-        }
     }
 
     /// Takes over promises whose process may have died, and decisions that were settled elsewhere. None if the participant stops.

@@ -99,10 +99,6 @@ impl Inquirer {
             .client
             .inquire(&self.options.name, batch.to_vec(), CALL_TIMEOUT)
             .await?;
-        // The answers may be a lost cluster's, and the participant may have reported to its successor that it knows no decision.
-        if self.identity.has_replaced(identity) {
-            return Ok(false);
-        }
         let mut decided = false;
         for (transaction, answer) in answers {
             // An unsolicited answer is ignored, because the request that it concerns is unknown.
@@ -124,7 +120,9 @@ impl Inquirer {
                 },
             };
             decided = true;
-            self.branches.step(transaction, input, Requester::Internal);
+            let is_replaced = || self.identity.has_replaced(identity);
+            self.branches
+                .step_unless_replaced(transaction, input, Requester::Internal, is_replaced);
         }
         Ok(decided)
     }

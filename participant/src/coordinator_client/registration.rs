@@ -8,7 +8,7 @@ use unanimo_core::table::{Addresses, ClusterIdentity, RegistryEntry, Witness};
 use unanimo_core::{Address, Generation, Position, TransactionId};
 use unanimo_proto::identity::IdentityHeader;
 use unanimo_proto::transport::Credentials;
-use unanimo_proto::{ErrorReason, RegisterMessage};
+use unanimo_proto::{ErrorReason, RegisterMessage, RegistrationPurpose, RegistrationReceipt};
 
 use crate::backoff::Jitter;
 use crate::branch::BranchRecovery;
@@ -71,12 +71,27 @@ pub(super) async fn register_once(
     client: &Client,
     credentials: Option<&Credentials>,
     registering: &RegisterMessage,
-) -> Result<Option<ClusterIdentity>, CallError> {
-    let (identity, revoked) = client.register_at(registering, CALL_TIMEOUT).await?;
+) -> Result<RegistrationReceipt, CallError> {
+    let receipt = client.register_at(registering, CALL_TIMEOUT).await?;
     if let Some(credentials) = credentials {
-        credentials.revoke(revoked);
+        credentials.revoke(receipt.revoked.clone());
     }
-    Ok(identity)
+    Ok(receipt)
+}
+
+/// Fails if the cluster has seen a position that the journal lacks (R11). `reached` must be read after the reply. The caller must not
+/// retry, because new records would hide the missing ones.
+pub(super) fn check_position(receipt: &RegistrationReceipt, reached: Position) -> Result<(), StopReason> {
+    match receipt.later_position {
+        Some(seen) if seen > reached => Err(StopReason::Outdated {
+            message: format!(
+                "the journal is at {reached}, but the cluster has seen {seen} in the same generation: the participant runs from an old \
+                 copy of its data, such as a resumed snapshot. Start it from its newest data; if that is lost, give the service a new \
+                 participant name"
+            ),
+        }),
+        Some(_) | None => Ok(()),
+    }
 }
 
 /// Waits for a call from a cluster with another identity. The caller may be the participant's own cluster after a restore, which gets no
@@ -135,12 +150,12 @@ impl Registrar {
             // A cancelled call may still register the participant, which is harmless.
             let registered = tokio::select! {
                 () = self.lifecycle.stopping() => return,
-                registered = self.register(self.registration_position) => registered,
+                registered = self.register(self.registration_position, RegistrationPurpose::Start) => registered,
             };
             if let Err(error) = &registered {
                 refusals.count(error);
             }
-            match registered {
+            match registered.map(|receipt| receipt.identity) {
                 Ok(identity) if identity.is_none() && self.identity.known().is_some() => {
                     let message = WITHOUT_IDENTITY.to_owned();
                     return self.lifecycle.stop(StopReason::Refused { message });
@@ -212,9 +227,14 @@ impl Registrar {
             let reached = self.store.durable();
             let registered = tokio::select! {
                 () = self.lifecycle.stopping() => return,
-                registered = self.register(Position(reached.get())) => registered,
+                registered = self.register(Position(reached.get()), RegistrationPurpose::Renewal) => registered,
             };
-            match registered {
+            if let Ok(receipt) = &registered
+                && let Err(reason) = check_position(receipt, Position(self.store.durable().get()))
+            {
+                return self.lifecycle.stop(reason);
+            }
+            match registered.map(|receipt| receipt.identity) {
                 // This process reports only durable positions. So if its durable position has not advanced since the call, its own votes
                 // cannot have overtaken the registration: the cluster knows another generation or another copy of the data.
                 Err(CallError::Refused {
@@ -260,7 +280,11 @@ impl Registrar {
         }
     }
 
-    async fn register(&self, position: Position) -> Result<Option<ClusterIdentity>, CallError> {
+    async fn register(
+        &self,
+        position: Position,
+        purpose: RegistrationPurpose,
+    ) -> Result<RegistrationReceipt, CallError> {
         let registering = RegisterMessage {
             participant: self.options.name.clone(),
             registration: RegistryEntry {
@@ -270,6 +294,7 @@ impl Registrar {
                     position,
                 },
             },
+            purpose,
         };
         register_once(&self.client, self.credentials.as_ref(), &registering).await
     }

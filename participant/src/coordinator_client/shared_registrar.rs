@@ -1,5 +1,6 @@
 //! Tasks of a process that shares the participant's journal: registration, and adoption of promises.
 
+use std::collections::BTreeSet;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,11 +12,11 @@ use unanimo_core::participant::Backoff;
 use unanimo_core::table::{Addresses, ClusterIdentity, RegistryEntry, Witness};
 use unanimo_proto::identity::IdentityHeader;
 use unanimo_proto::transport::Credentials;
-use unanimo_proto::{ErrorReason, RegisterMessage};
+use unanimo_proto::{ErrorReason, RegisterMessage, RegistrationPurpose, RegistrationReceipt};
 
 use super::registration::{
     CHECK_INTERVAL_FACTOR, INITIAL_BACKOFF, Refusals, WITHOUT_IDENTITY, called_by_other_cluster,
-    log_cluster_replacement, register_once,
+    check_position, log_cluster_replacement, register_once,
 };
 use crate::backoff::Jitter;
 use crate::branch::SharedBranches;
@@ -53,7 +54,7 @@ struct LastRegistration {
 /// The result of one attempt to bring the registration up to date.
 enum RegistrationOutcome {
     Registered,
-    /// A vote with a later position has reached the cluster first. Under load this can happen any number of times.
+    /// A vote with a later position has reached the cluster first, and no process has registered the new addresses yet.
     Overtaken,
     /// The attempt failed, and is retried with backoff.
     Failed,
@@ -158,30 +159,11 @@ impl SharedRegistrar {
             let is_same = last.generation == generation && last.addresses == state.addresses;
             is_same && state.is_confirmed && last.at.elapsed() < self.check_interval()
         });
-        if !is_known {
-            let witness = match state.is_confirmed {
-                // The sync yields a new position, so that a late registration cannot restore an earlier list of addresses.
-                true => {
-                    let sync = self
-                        .supervisor
-                        .try_once("all", "sync", self.shared.journal.sync());
-                    match sync.await {
-                        Some(Some(witness)) => witness,
-                        Some(None) => return RegistrationOutcome::Failed,
-                        None => return RegistrationOutcome::Stopped,
-                    }
-                }
-                // Registers the position from when the database server started, because a newer position would hide missing records.
-                false => state.witness,
-            };
-            match self.register(&state, witness).await {
-                Ok(identity) => {
-                    if self.handle_confirmation(generation, identity).await.is_none() {
-                        return RegistrationOutcome::Stopped;
-                    }
-                }
-                Err(error) => return self.handle_refusal(witness, error, refusals).await,
-            }
+        if is_known {
+            return RegistrationOutcome::Registered;
+        }
+        let outcome = self.register(&state, refusals).await;
+        if let RegistrationOutcome::Registered = outcome {
             *refusals = Refusals::default();
             *registered = Some(LastRegistration {
                 generation,
@@ -189,7 +171,48 @@ impl SharedRegistrar {
                 at: Instant::now(),
             });
         }
-        RegistrationOutcome::Registered
+        outcome
+    }
+
+    async fn register(&self, state: &SharedState, refusals: &mut Refusals) -> RegistrationOutcome {
+        let (witness, purpose) = match state.is_confirmed {
+            // The sync yields a new position, so that a late registration cannot restore an earlier list of addresses.
+            true => match self
+                .supervisor
+                .try_once("all", "sync", self.shared.journal.sync())
+                .await
+            {
+                Some(Some(witness)) => (witness, RegistrationPurpose::Renewal),
+                Some(None) => return RegistrationOutcome::Failed,
+                None => return RegistrationOutcome::Stopped,
+            },
+            // Registers the position from when the database server started, because a newer position would hide missing records.
+            false => (state.witness, RegistrationPurpose::Start),
+        };
+        let addresses = self.addresses_to_register(state);
+        let registering = RegisterMessage {
+            participant: self.options.name.clone(),
+            registration: RegistryEntry { addresses, witness },
+            purpose,
+        };
+        match register_once(&self.client, self.credentials.as_ref(), &registering).await {
+            Ok(receipt) => self.handle_receipt(state.witness.generation, receipt).await,
+            Err(error) => self.handle_refusal(witness, error, refusals).await,
+        }
+    }
+
+    /// All processes choose the same addresses. An omitted process still gets the Prepares for its joined work, through a relay.
+    fn addresses_to_register(&self, state: &SharedState) -> Addresses {
+        let all: BTreeSet<&String> = state.addresses.iter().collect();
+        let (participant, processes, limit) = (&self.options.name, all.len(), Addresses::LIMIT);
+        if all
+            .iter()
+            .skip(limit)
+            .any(|omitted| **omitted == self.options.address)
+        {
+            tracing::warn!(%participant, processes, limit, "too many processes; this one gets no one-shot transactions until others stop");
+        }
+        Addresses::Shared(all.into_iter().take(limit).cloned().collect())
     }
 
     /// Adopts promises whose process may be dead, until the participant stops. This is a separate loop, because adoption blocks until the
@@ -198,6 +221,27 @@ impl SharedRegistrar {
         while self.shared_branches.adopt_open_promises().await.is_some()
             && self.supervisor.wait(HEARTBEAT_INTERVAL).await.is_some()
         {}
+    }
+
+    async fn handle_receipt(
+        &self,
+        generation: Generation,
+        receipt: RegistrationReceipt,
+    ) -> RegistrationOutcome {
+        if receipt.later_position.is_some() {
+            let reached = self.heartbeats.request().await.map(|state| state.witness);
+            let Some(reached) = reached.filter(|reached| reached.generation == generation) else {
+                return RegistrationOutcome::Failed;
+            };
+            if let Err(reason) = check_position(&receipt, reached.position) {
+                self.lifecycle.stop(reason);
+                return RegistrationOutcome::Stopped;
+            }
+        }
+        match self.handle_confirmation(generation, receipt.identity).await {
+            Some(()) => RegistrationOutcome::Registered,
+            None => RegistrationOutcome::Stopped,
+        }
     }
 
     async fn handle_confirmation(
@@ -225,11 +269,9 @@ impl SharedRegistrar {
         error: CallError,
         refusals: &mut Refusals,
     ) -> RegistrationOutcome {
-        // Whether the cluster has refused the position at which the current generation began.
-        let mut is_old_copy = false;
         if let CallError::Refused {
             reason: ErrorReason::Outdated,
-            ..
+            message,
         } = &error
         {
             let Some(state) = self.heartbeats.request().await else {
@@ -238,41 +280,35 @@ impl SharedRegistrar {
             if state.is_confirmed && state.witness > refused {
                 return RegistrationOutcome::Overtaken;
             }
-            // If the witness differs, another process has begun a generation.
-            is_old_copy = state.witness == refused && !state.is_confirmed;
+            // The cluster has refused the position at which the generation began. If the witness differs, another process has begun one.
+            if !state.is_confirmed && state.witness == refused {
+                let message = message.clone();
+                self.lifecycle.stop(StopReason::Outdated { message });
+                return RegistrationOutcome::Stopped;
+            }
         }
+        self.stop_or_retry(error, refusals)
+    }
+
+    fn stop_or_retry(&self, error: CallError, refusals: &mut Refusals) -> RegistrationOutcome {
         refusals.count(&error);
-        match error {
+        let reason = match error {
             CallError::Refused {
                 reason: ErrorReason::Outdated,
                 message,
-            } => {
-                if is_old_copy || refusals.limit_reached() {
-                    self.lifecycle.stop(StopReason::Outdated { message });
-                    return RegistrationOutcome::Stopped;
-                }
-            }
+            } => match refusals.limit_reached() {
+                true => StopReason::Outdated { message },
+                false => return RegistrationOutcome::Failed,
+            },
             CallError::Refused { reason, message } if refusals.are_permanent(reason, &self.client) => {
-                self.lifecycle.stop(StopReason::Refused { message });
-                return RegistrationOutcome::Stopped;
+                StopReason::Refused { message }
             }
             error => {
                 tracing::warn!(participant = %self.options.name, %error, "registration failed; retrying");
+                return RegistrationOutcome::Failed;
             }
-        }
-        RegistrationOutcome::Failed
-    }
-
-    async fn register(
-        &self,
-        state: &SharedState,
-        witness: Witness,
-    ) -> Result<Option<ClusterIdentity>, CallError> {
-        let addresses = Addresses::Shared(state.addresses.iter().cloned().collect());
-        let registering = RegisterMessage {
-            participant: self.options.name.clone(),
-            registration: RegistryEntry { addresses, witness },
         };
-        register_once(&self.client, self.credentials.as_ref(), &registering).await
+        self.lifecycle.stop(reason);
+        RegistrationOutcome::Stopped
     }
 }

@@ -115,7 +115,20 @@ impl Inner {
             ended = timeout_at(until, self.branches.all_finished()) => ended,
         };
         if ended.is_err() {
-            let (participant, branches) = (&self.options.name, self.branches.in_flight());
+            self.log_drain_timeout();
+        }
+    }
+
+    fn log_drain_timeout(&self) {
+        let (participant, joined) = (&self.options.name, self.branches.joined().len());
+        if joined > 0 {
+            tracing::warn!(
+                %participant, branches = joined,
+                "shutdown timeout: interactive transactions are still open, and the shutdown aborts them; raise shutdown_patience"
+            );
+        }
+        let branches = self.branches.in_flight().saturating_sub(joined);
+        if branches > 0 {
             let sequel = match self.shared_branches {
                 Some(_) => "any other process of the participant takes them over",
                 None => "inquiries resume at the next start",

@@ -5,7 +5,8 @@ use unanimo_core::Generation;
 use crate::database::LocalHealth;
 
 /// A live process is unlisted from the loss of its database connection until its next heartbeat. So the list counts as complete only after
-/// some seconds without an outage of the database, and without a departure.
+/// some seconds without an outage of the database, and without a departure. It is also incomplete while processes share an
+/// address, because a call reaches only one of them.
 #[derive(Default)]
 pub(super) struct PeerList {
     addresses: Vec<String>,
@@ -16,11 +17,16 @@ pub(super) struct PeerList {
 }
 
 impl PeerList {
-    pub(super) fn note_heartbeat(&mut self, generation: Generation, addresses: Vec<String>) {
+    pub(super) fn note_heartbeat(&mut self, generation: Generation, all: &[String], own_address: &str) {
+        let addresses: Vec<String> = all
+            .iter()
+            .filter(|address| *address != own_address)
+            .cloned()
+            .collect();
         if generation != self.generation || self.addresses.iter().any(|known| !addresses.contains(known)) {
             self.health = LocalHealth::default();
         }
-        self.is_complete = self.health.note_heartbeat();
+        self.is_complete = self.health.note_heartbeat() && all.windows(2).all(|pair| pair[0] != pair[1]);
         (self.generation, self.addresses) = (generation, addresses);
     }
 
@@ -47,11 +53,13 @@ mod tests {
             ("departure", 0, 1, "b", 3),
             ("restart of the server", 0, 2, "b", 3),
             ("outage", 5, 2, "b", 3),
+            ("reuse of an address", 0, 2, "b b", 5),
+            ("reuse of the own address", 0, 2, "b own own", 5),
         ] {
             advance(Duration::from_secs(silence)).await;
             let addresses: Vec<String> = addresses.split(' ').map(str::to_owned).collect();
             for second in 0..5 {
-                list.note_heartbeat(Generation(generation), addresses.clone());
+                list.note_heartbeat(Generation(generation), &addresses, "own");
                 let expected = (second >= incomplete).then(|| addresses.clone());
                 assert_eq!(list.complete(), expected, "{second} s after the {event}");
                 advance(Duration::from_secs(1)).await;

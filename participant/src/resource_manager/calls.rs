@@ -216,7 +216,7 @@ impl ResourceCalls {
 
     fn oversized_redo(&self, redo: &Bytes) -> String {
         format!(
-            "the resource manager's redo has {} bytes, the limit of this participant is {}",
+            "the resource manager's redo has {} bytes, the limit of this participant is {}: return less, or raise redo_bytes",
             redo.len(),
             self.redo_bytes
         )
@@ -295,7 +295,8 @@ impl ResourceCalls {
         Some(listed)
     }
 
-    /// Applies a decision. After a failure it retries or waits for an operator, and never gives up.
+    /// Applies a decision. Retries after a temporary failure, waits for an operator if the promise is lost, and stops the participant after
+    /// a storage failure (R10).
     async fn apply_decision<'a, T>(
         &'a self,
         transaction: TransactionId,

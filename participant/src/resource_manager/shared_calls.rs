@@ -10,6 +10,7 @@ use unanimo_proto::identity::IdentityHeader;
 use unanimo_proto::transport::Clock;
 
 use crate::failure_log::FailureLog;
+use crate::lifecycle::Lifecycle;
 use crate::peers::Peers;
 use crate::shared_journal::{SharedJournal, SharedState};
 use crate::{ParticipantOptions, ResourceError};
@@ -27,7 +28,7 @@ pub(crate) struct SharedCalls {
     pub(super) address: String,
     pub(super) clock: Arc<dyn Clock>,
     /// How long a shutdown waits for a forwarded message. Leaves time for its last sync, and for leaving the journal.
-    pub(super) forwarding_grace: Duration,
+    forwarding_grace: Duration,
     /// Rate-limits the logged errors, because the handler of a decision polls the journal until the promise is readable.
     pub(super) unreadable_promises: FailureLog,
     identity: IdentityHeader,
@@ -59,6 +60,13 @@ impl SharedCalls {
             identity,
             progress: Mutex::default(),
         }
+    }
+
+    /// Resolves when a shutdown stops waiting for other processes. It waits at all because a ReadOnly vote leaves no trace in the journal:
+    /// if a relay dropped that vote, a third process would vote No.
+    pub(crate) async fn grace_period_ended(&self, lifecycle: &Lifecycle) {
+        lifecycle.stopping().await;
+        tokio::time::sleep(self.forwarding_grace).await;
     }
 
     /// The current generation, and a position that covers all acknowledged commits.

@@ -470,6 +470,44 @@ async fn a_replaced_process_stops_with_the_reason() {
 }
 
 #[tokio::test]
+async fn an_overtaken_renewal_counts_only_if_the_journal_has_the_later_position() {
+    let world = World::new();
+    let mut options = world.options();
+    options.retry_pause_max = Duration::from_millis(10);
+    let (participant, peer) = world.start_with(options).await;
+    let mut registrations = world.coordinator.hold_registrations();
+    registrations.begun().await;
+    world.coordinator.overtake_registrations(1);
+    let identity = ClusterIdentity::from_u128(1);
+    world.coordinator.set_identity(identity);
+    // A participant without an identity accepts calls of any cluster. Repeated, because a stall may time a registration out.
+    for n in 1.. {
+        assert!(n < 10, "the participant ignores the replies");
+        peer.yes(transaction(n)).await;
+        registrations.release();
+        registrations.begun().await;
+        let foreign = peer
+            .commit_with_identity(ClusterIdentity::from_u128(2), transaction(n))
+            .await;
+        if foreign.is_err_and(|refused| reason(&refused) == Some(ErrorReason::WrongCluster)) {
+            break;
+        }
+    }
+    world.coordinator.overtake_registrations(1000);
+    let load = async {
+        for n in 10..20 {
+            peer.yes(transaction(n)).await;
+            registrations.release();
+            registrations.begun().await;
+        }
+    };
+    tokio::select! {
+        stopped = participant.stopped() => assert!(stopped.to_string().contains("resumed snapshot"), "{stopped}"),
+        () = load => panic!("an old copy keeps running"),
+    }
+}
+
+#[tokio::test]
 async fn a_participant_follows_a_restored_cluster_at_its_first_call() {
     let world = World::new();
     let [lost, restored] = [1, 2].map(ClusterIdentity::from_u128);

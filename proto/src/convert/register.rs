@@ -1,11 +1,15 @@
 //! Registrations of participants, at one address or several.
 
+use std::collections::BTreeSet;
+
 use thiserror::Error;
 use tonic::Status;
-use unanimo_core::table::{Addresses, Registration, RegistryEntry, Witness};
+use unanimo_core::access::SerialNumber;
+use unanimo_core::table::{Addresses, ClusterIdentity, Registration, RegistryEntry, Witness};
 use unanimo_core::{Address, AddressError, ClusterId, Generation, ParticipantId, Position};
 
 use super::{MalformedMessage, participant_from_wire};
+use crate::v1::register_request::Purpose;
 use crate::{ErrorReason, refusal, v1};
 
 /// A `Register` that cannot be parsed. Definite: it had no effect.
@@ -55,12 +59,38 @@ pub struct RegisterMessage {
     pub participant: ParticipantId,
     /// The participant's addresses and its witness (generation and journal position).
     pub registration: RegistryEntry,
+    /// Whether votes may overtake the call.
+    pub purpose: RegistrationPurpose,
+}
+
+/// Why a participant registers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RegistrationPurpose {
+    /// The generation needs the cluster's confirmation.
+    Start,
+    /// The generation is confirmed. The participant checks [`RegistrationReceipt::later_position`].
+    Renewal,
+}
+
+/// A parsed `RegisterReply`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RegistrationReceipt {
+    /// The identity of the cluster, if it has one.
+    pub identity: Option<ClusterIdentity>,
+    /// The revoked certificates.
+    pub revoked: BTreeSet<SerialNumber>,
+    /// The position that has overtaken a renewal. A journal that has not reached it is an old copy (R11).
+    pub later_position: Option<Position>,
 }
 
 impl RegisterMessage {
     /// Converts the message for the wire.
     pub fn to_wire(&self, cluster: &ClusterId) -> v1::RegisterRequest {
         let (address, shared_addresses) = addresses_to_wire(&self.registration.addresses);
+        let purpose = match self.purpose {
+            RegistrationPurpose::Start => Purpose::Unspecified,
+            RegistrationPurpose::Renewal => Purpose::Renewal,
+        };
         v1::RegisterRequest {
             cluster: cluster.as_str().into(),
             participant: self.participant.as_str().into(),
@@ -68,6 +98,7 @@ impl RegisterMessage {
             generation: self.registration.witness.generation.0,
             position: self.registration.witness.position.0,
             shared_addresses,
+            purpose: purpose.into(),
         }
     }
 }
@@ -85,6 +116,10 @@ impl TryFrom<v1::RegisterRequest> for RegisterMessage {
         Ok(Self {
             participant: participant_from_wire(&message.participant)?,
             registration: RegistryEntry { addresses, witness },
+            purpose: match message.purpose() {
+                Purpose::Unspecified => RegistrationPurpose::Start,
+                Purpose::Renewal => RegistrationPurpose::Renewal,
+            },
         })
     }
 }
@@ -114,6 +149,7 @@ impl From<&Registering> for RegisterMessage {
                 addresses: Addresses::One(message.registration.address.clone()),
                 witness: message.registration.witness,
             },
+            purpose: RegistrationPurpose::Start,
         }
     }
 }

@@ -25,7 +25,7 @@ use unanimo_proto::storage::{
 use unanimo_proto::{
     AbortMessage, CommitMessage, ErrorReason, Inquiry, InquiryAnswer, MalformedMessage, Outcome,
     ParticipantAnswer, ParticipantCall, ParticipantMessage, ParticipantReply, PrepareMessage, PrepareVote,
-    RegisterMessage, Registering, decode_members, encode_members, encode_names, v1,
+    RegisterMessage, Registering, RegistrationPurpose, decode_members, encode_members, encode_names, v1,
 };
 use unanimo_trace::TraceContext;
 
@@ -545,7 +545,9 @@ proptest! {
         let inquirer = members.last().unwrap().clone();
         let inquiry = Inquiry { transaction, request_hash, members };
         prop_assert_eq!(Inquiry::from_wire(inquiry.clone().into(), &inquirer).unwrap(), inquiry);
-        let registering = RegisterMessage { participant: inquirer, registration };
+        let registering = RegisterMessage { participant: inquirer, registration, purpose: RegistrationPurpose::Start };
+        let renewal = RegisterMessage { purpose: RegistrationPurpose::Renewal, ..registering.clone() };
+        prop_assert_eq!(RegisterMessage::try_from(renewal.to_wire(&cluster)).unwrap(), renewal);
         let wire = registering.to_wire(&cluster);
         prop_assert_eq!(RegisterMessage::try_from(wire.clone()).unwrap(), registering);
         let single = Registering::try_from(wire.clone()).map(|single| single.to_wire(&cluster));

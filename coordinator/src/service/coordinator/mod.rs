@@ -260,13 +260,14 @@ impl Coordinator for CoordinatorService {
             let registering = RegisterMessage::try_from(message)?;
             check_participants(access::Call::Register, &caller, [&registering.participant])?;
             let participant = registering.participant.clone();
-            self.driver.register(registering, origin.as_deref()).await?;
+            let later_position = self.driver.register(registering, origin.as_deref()).await?;
             self.driver.note_version(participant, version_in(&metadata));
             let (settings, revoked) = (self.driver.settings(), self.driver.revoked_certificates());
             Ok(Response::new(v1::RegisterReply {
                 cluster: self.cluster.as_str().into(),
                 identity: settings.map_or(String::new(), |settings| settings.identity.to_string()),
                 revoked: revoked.iter().map(ToString::to_string).collect(),
+                later_position: later_position.map_or(0, |position| position.0),
             }))
         })
         .await

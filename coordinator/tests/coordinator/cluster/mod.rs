@@ -554,7 +554,7 @@ pub(crate) fn registration(name: &str, address: &str) -> v1::RegisterRequest {
         address: address.to_owned(),
         generation: 1,
         position: 1,
-        shared_addresses: Vec::new(),
+        ..v1::RegisterRequest::default()
     }
 }
 

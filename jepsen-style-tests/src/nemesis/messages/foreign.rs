@@ -142,7 +142,7 @@ fn foreign_registrations(cluster: &Cluster) -> Vec<RegisterRequest> {
             address: cluster.addresses().of(participant).to_owned(),
             generation: u64::from(u32::MAX) << 32,
             position: u64::MAX,
-            shared_addresses: Vec::new(),
+            ..RegisterRequest::default()
         })
         .collect()
 }

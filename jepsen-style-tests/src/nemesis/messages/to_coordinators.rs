@@ -261,7 +261,7 @@ pub(super) async fn earlier_registrations(cluster: &Cluster) -> Vec<CoordinatorE
             address: known.address,
             generation,
             position: known.position,
-            shared_addresses: Vec::new(),
+            ..v1::RegisterRequest::default()
         };
         envelopes.push(CoordinatorEnvelope {
             about: MessageSituation::nothing(DeliveryKind::StaleGeneration),

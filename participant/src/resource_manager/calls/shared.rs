@@ -180,16 +180,11 @@ impl ResourceCalls {
             sleep(HOLDER_CHECK_INTERVAL).await;
             Some(())
         };
-        // A ReadOnly vote leaves no trace in the journal. If a shutdown dropped it, a third process would vote No.
-        let stopped = async {
-            self.lifecycle.stopping().await;
-            sleep(shared.forwarding_grace).await;
-        };
         tokio::select! {
             biased;
             answer = shared.peers.forward(address, transaction, input) => answer,
             _ = released => None,
-            () = stopped => None,
+            () = shared.grace_period_ended(&self.lifecycle) => None,
         }
     }
 

@@ -36,7 +36,6 @@ async fn until_adopted(peer: &Peer) {
                 .unwrap_err(),
         )
     };
-    assert_eq!(refused().await, Some(ErrorReason::WrongCluster));
     let adopted = async {
         while refused().await == Some(ErrorReason::WrongCluster) {
             tokio::time::sleep(Duration::from_millis(5)).await;
@@ -51,6 +50,8 @@ async fn processes_follow_a_restored_cluster_at_its_first_call() {
     coordinator.set_identity(LOST);
     let (_participant, peer) = start(&coordinator, Journal::new()).await;
     coordinator.set_identity(RESTORED);
+    let refused = peer.commit_with_identity(RESTORED, transaction(1)).await;
+    assert_eq!(reason(&refused.unwrap_err()), Some(ErrorReason::WrongCluster));
     until_adopted(&peer).await;
 }
 
@@ -368,4 +369,21 @@ async fn a_process_refuses_another_cluster_from_the_end_of_its_recovery() {
         .commit_with_identity(LOST, transaction(2))
         .await;
     assert_eq!(reason(&refused.unwrap_err()), Some(ErrorReason::WrongCluster));
+}
+
+#[tokio::test]
+async fn a_query_to_a_frozen_process_does_not_keep_a_process_from_leaving() {
+    let service = Service::start().await;
+    let frozen = service.list_frozen_process().await;
+    service.restore().await;
+    let mut options = options(&service.coordinator);
+    // Shorter than the timeout of a query.
+    options.shutdown_patience = Duration::from_millis(100);
+    let journal = service.voter.journal.clone();
+    let (asking, peer) = start_with(options, journal.clone()).await;
+    assert!(peer.prepare_again(service.promise).now_or_never().is_none());
+    let _connection = frozen.accept().await.unwrap();
+    tokio::time::pause();
+    asking.shutdown().await;
+    assert!(journal.has_left.load(Ordering::Relaxed));
 }

@@ -7,11 +7,14 @@ use std::time::Duration;
 use futures::FutureExt as _;
 use tokio::net::TcpListener;
 use tokio::sync::oneshot;
+use tokio::time::timeout;
+use tonic_health::pb::health_check_response::ServingStatus;
 use unanimo_core::Vote;
 use unanimo_participant::shared_journal::Lookup;
+use unanimo_participant::{Participant, StopReason};
 use unanimo_proto::ErrorReason;
 
-use super::{Journal, options, serve_holder, start, start_with};
+use super::{Journal, options, serve_holder, start, start_with, until_health};
 use crate::join::{join, vote};
 use crate::support::{FakeCoordinator, Log, World, eventually, reason, transaction};
 
@@ -81,11 +84,67 @@ async fn a_draining_process_takes_over_no_promise() {
 #[tokio::test]
 async fn an_overtaken_registration_is_retried_quickly_and_then_logged() {
     let (log, _capturing) = Log::start();
-    let (coordinator, journal) = (FakeCoordinator::start(), Journal::new());
-    journal.state.lock().unwrap().is_confirmed = true;
-    journal.is_busy.store(true, Ordering::Relaxed);
+    let (coordinator, journal) = (FakeCoordinator::start(), Journal::under_load());
     coordinator.refuse_registration(Some(ErrorReason::Outdated));
     let _process = start(&coordinator, journal).await;
     eventually("a warning", || log.count("votes keep overtaking") > 0).await;
     assert!(coordinator.registrations().len() >= 100);
+}
+
+#[tokio::test]
+async fn a_process_whose_registrations_are_all_overtaken_becomes_ready() {
+    let (coordinator, journal) = (FakeCoordinator::start(), Journal::under_load());
+    coordinator.overtake_registrations(1);
+    let (process, _) = start(&coordinator, journal).await;
+    let ready = until_health(&process, ServingStatus::Serving);
+    timeout(Duration::from_secs(60), ready).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_journal_that_lacks_the_overtaking_position_is_refused_under_load() {
+    let (coordinator, journal) = (FakeCoordinator::start(), Journal::under_load());
+    coordinator.overtake_registrations(1000);
+    let process = Participant::start(options(&coordinator), journal).await.unwrap();
+    let stopped = timeout(Duration::from_secs(60), process.stopped()).await;
+    assert!(matches!(stopped, Ok(StopReason::Outdated { .. })), "{stopped:?}");
+    // Retries would let the journal catch up. A few may follow timeouts.
+    assert!(coordinator.registrations().len() < 10);
+}
+
+#[tokio::test]
+async fn a_process_beyond_the_limit_is_left_out_of_the_registration() {
+    let (log, _capturing) = Log::start();
+    let (coordinator, journal) = (FakeCoordinator::start(), Journal::new());
+    let others: Vec<String> = (100..164).map(|port| format!("127.0.0.1:{port}")).collect();
+    journal.state.lock().unwrap().addresses.clone_from(&others);
+    let _process = start(&coordinator, journal).await;
+    assert_eq!(coordinator.registrations()[0].shared_addresses, others);
+    assert!(log.count("too many processes") > 0);
+}
+
+#[tokio::test]
+async fn only_a_lasting_address_conflict_is_logged() {
+    let (log, _capturing) = Log::start();
+    let (coordinator, journal) = (FakeCoordinator::start(), Journal::new());
+    let _process = start(&coordinator, journal.clone()).await;
+    tokio::time::pause();
+    for (processes, seconds, warnings) in [(2, 10, 0), (1, 20, 0), (2, 10, 0), (2, 10, 1)] {
+        journal.state.lock().unwrap().addresses = vec![options(&coordinator).address; processes];
+        tokio::time::sleep(Duration::from_secs(seconds)).await;
+        assert_eq!(log.count("several processes have one address"), warnings);
+    }
+}
+
+#[tokio::test]
+async fn a_shutdown_reports_joined_work_as_aborted() {
+    let (log, _capturing) = Log::start();
+    let world = World::new();
+    let (process, _) = start(&world.coordinator, Journal::new()).await;
+    join(&world, &process, transaction(2), "x").await.unwrap();
+    tokio::time::pause();
+    process.shutdown().await;
+    assert_eq!(
+        (log.count("the shutdown aborts them"), log.count("in doubt")),
+        (1, 0)
+    );
 }

@@ -13,6 +13,7 @@ use unanimo_core::{AbortReason, Decision, TransactionId};
 use unanimo_proto::exchange::{Answers, Initiators};
 use unanimo_proto::transport::{Acceptor, Credentials};
 use unanimo_proto::v1::coordinator_server::{Coordinator, CoordinatorServer};
+use unanimo_proto::v1::register_request::Purpose;
 use unanimo_proto::{ErrorReason, InquiryAnswer, Outcome, refusal, tls_required, transaction_from_wire, v1};
 
 use super::world::CLUSTER;
@@ -30,6 +31,8 @@ struct CoordinatorState {
     inquiries: Vec<v1::InquireRequest>,
     registrations: Vec<v1::RegisterRequest>,
     refuse_registration: Option<ErrorReason>,
+    /// By how many positions votes overtake each registration.
+    overtaken_by: u64,
     requires_tls: bool,
     /// None for a cluster of an earlier version.
     identity: Option<ClusterIdentity>,
@@ -114,6 +117,10 @@ impl FakeCoordinator {
 
     pub(crate) fn refuse_registration(&self, reason: Option<ErrorReason>) {
         self.state.lock().unwrap().refuse_registration = reason;
+    }
+
+    pub(crate) fn overtake_registrations(&self, positions: u64) {
+        self.state.lock().unwrap().overtaken_by = positions;
     }
 
     pub(crate) fn set_identity(&self, identity: ClusterIdentity) {
@@ -243,7 +250,13 @@ impl Coordinator for CoordinatorService {
             }
         }
         let mut state = self.0.lock().unwrap();
-        state.registrations.push(request.into_inner());
+        let request = request.into_inner();
+        state.registrations.push(request.clone());
+        let later_position = match (state.overtaken_by, request.purpose()) {
+            (0, _) => 0,
+            (positions, Purpose::Renewal) => request.position + positions,
+            (_, Purpose::Unspecified) => return Err(refusal(ErrorReason::Outdated, "overtaken")),
+        };
         if state.requires_tls {
             return Err(tls_required("TLS only"));
         }
@@ -255,6 +268,7 @@ impl Coordinator for CoordinatorService {
                     .identity
                     .map_or_else(String::new, |identity| identity.to_string()),
                 revoked: state.revoked.clone(),
+                later_position,
             })),
         }
     }

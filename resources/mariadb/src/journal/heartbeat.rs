@@ -1,7 +1,5 @@
 //! Heartbeats, on the connection that holds the liveness lock of this process. The first heartbeat begins or joins a generation.
 
-use std::collections::BTreeSet;
-
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable as _;
 use unanimo_core::table::Witness;
@@ -126,7 +124,8 @@ impl HeartbeatConnection {
             let responding = alive.into_iter().filter(|process| {
                 process.state == ProcessState::Responding || process.session == self.session
             });
-            let addresses: BTreeSet<String> = responding.map(|process| process.address).collect();
+            let mut addresses: Vec<String> = responding.map(|process| process.address).collect();
+            addresses.sort();
             return Ok(SharedState {
                 witness: Witness {
                     generation,
@@ -135,7 +134,7 @@ impl HeartbeatConnection {
                 is_confirmed,
                 identity: identity.and_then(|identity| identity.parse().ok()),
                 closed: closed.and_then(|closed| closed.parse().ok()),
-                addresses: addresses.into_iter().collect(),
+                addresses,
             });
         }
     }

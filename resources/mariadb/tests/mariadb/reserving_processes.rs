@@ -579,3 +579,18 @@ async fn the_wait_for_a_connection_takes_at_most_half_of_the_operation_timeout()
     assert!(reason.starts_with("busy: all database connections"), "{reason}");
     assert_eq!(begun.elapsed().as_secs(), TIMEOUT.as_secs() / 2);
 }
+
+#[tokio::test]
+async fn an_address_is_listed_for_each_of_its_processes() {
+    let (world, address) = (World::new("one_address").await, "127.0.0.1:1");
+    let first = ReservingProcess::start(&world, address).await;
+    let second = ReservingProcess::start(&world, address).await;
+    // Repeated, because a stall may expire the first heartbeat.
+    for _ in 0..10 {
+        first.send_heartbeat(address).await;
+        if second.journal.heartbeat(address).await.unwrap().addresses == [address; 2] {
+            return;
+        }
+    }
+    panic!("the duplicate is not listed");
+}

@@ -219,7 +219,8 @@ impl<D: Driver> JournalClient<D> {
             self.journal.set_generation(generation);
             let processes = rows.iter().filter(|row| column(Some(row), 0) == "process");
             let addresses: Vec<String> = processes.map(|row| column(Some(row), 1).to_owned()).collect();
-            self.start.check_limits(addresses.len());
+            // A restarted process and its dead predecessor count once.
+            self.start.check_limits(addresses.chunk_by(PartialEq::eq).count());
             return Ok(SharedState {
                 witness: Witness {
                     generation,

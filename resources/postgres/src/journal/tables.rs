@@ -118,7 +118,7 @@ pub(crate) fn heartbeat(names: &Names, address: &str) -> String {
          select 'silent', process, address {silent}; commit; \
          select 'journal', generation, position, {began_here}, is_confirmed, cluster_identity, closed_below \
          from unanimo_participants where {own_row}; \
-         select distinct 'process', address from unanimo_processes \
+         select 'process', address from unanimo_processes \
          where participant = {participant} and seen > now() - {LIVENESS_TIMEOUT} order by address"
     )
 }

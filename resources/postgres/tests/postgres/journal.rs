@@ -729,3 +729,18 @@ async fn settings_of_commits(before: &str, after: &str) -> Vec<String> {
         .await;
     settings.unwrap().get(0)
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_address_is_listed_for_each_of_its_processes() {
+    let (world, address) = (World::new("one_address").await, "127.0.0.1:1");
+    let (_first, first) = start_registered(&world.options(), address).await;
+    let (_second, second) = start_registered(&world.options(), address).await;
+    // Repeated, because a stall may expire the first heartbeat.
+    for _ in 0..10 {
+        first.heartbeat(address).await.unwrap();
+        if second.heartbeat(address).await.unwrap().addresses == [address; 2] {
+            return;
+        }
+    }
+    panic!("the duplicate is not listed");
+}

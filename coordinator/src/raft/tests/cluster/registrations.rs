@@ -4,7 +4,7 @@ use std::pin::pin;
 
 use futures::poll;
 use unanimo_core::table::{Addresses, RegistryEntry, Witness};
-use unanimo_proto::RegisterMessage;
+use unanimo_proto::{RegisterMessage, RegistrationPurpose};
 
 use super::upgrade::{start_at_first_level, start_driver_with, stop};
 use crate::config::LimitsConfig;
@@ -17,6 +17,7 @@ fn register_message(participant: &str) -> RegisterMessage {
             addresses: Addresses::One("127.0.0.1:9".to_owned()),
             witness: Witness::default(),
         },
+        purpose: RegistrationPurpose::Start,
     }
 }
 

@@ -13,8 +13,8 @@ use unanimo_core::table::{
 };
 use unanimo_core::{AbortReason, Decision, Members, Timestamp, TransactionId};
 use unanimo_journal::SimulatedDisk;
-use unanimo_proto::RegisterMessage;
 use unanimo_proto::transport::{Clock as _, SystemClock, TcpConnector};
+use unanimo_proto::{RegisterMessage, RegistrationPurpose};
 use unanimo_table::MemoryTable;
 
 use super::node::DEADLINE;
@@ -172,6 +172,7 @@ async fn a_participant_has_several_addresses_only_once_the_upgrade_is_finished()
             addresses: Addresses::Shared(["a:1".to_owned(), "b:1".to_owned()].into()),
             witness: Witness::default(),
         },
+        purpose: RegistrationPurpose::Start,
     };
     let known = || replica.registration(&registering.participant).unwrap();
     let refused = driver.register(registering.clone(), None).await.unwrap_err();
