@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 use tonic::{Code, Request, Status};
 use unanimo_core::mutants::{self, Mutant};
 use unanimo_proto::transport::certificate_refused;
-use unanimo_proto::{ErrorReason, describe, is_tls_required, never_sent, not_sent};
+use unanimo_proto::{ErrorReason, describe, is_tls_required, never_processed, not_sent};
 
 use crate::ClientOptions;
 use crate::node::{Connection, Node, NodeClient, request_with_deadline};
@@ -240,6 +240,6 @@ fn started_nothing(error: &Status) -> bool {
     matches!(
         unanimo_proto::reason_of(error),
         Some(ErrorReason::Overloaded | ErrorReason::NoLeader | ErrorReason::Premature)
-    ) || never_sent(error)
+    ) || never_processed(error)
         || is_tls_required(error)
 }

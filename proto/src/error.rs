@@ -241,6 +241,23 @@ pub fn never_sent(error: &(dyn Error + 'static)) -> bool {
     causes(error).any(|cause| cause.is::<tonic::ConnectError>() || cause.is::<NotSent>())
 }
 
+/// Whether the server has processed no message of the call: it was [`never_sent`], or a graceful shutdown of its connection has refused it
+/// (RFC 9113, section 8.7).
+///
+/// The server may have seen the headers, because hyper also reports a `GOAWAY` that arrives between the headers and the body. So this
+/// proves nothing about a method that acts before it has read a message.
+pub fn never_processed(status: &Status) -> bool {
+    let is_refused = |error: &h2::Error| {
+        error.is_go_away() && error.is_remote() && error.reason() == Some(h2::Reason::NO_ERROR)
+    };
+    never_sent(status)
+        || causes(status).any(|cause| {
+            // hyper cancels only requests whose body it has not sent.
+            cause.downcast_ref().is_some_and(hyper::Error::is_canceled)
+                || cause.downcast_ref().is_some_and(is_refused)
+        })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

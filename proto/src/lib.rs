@@ -29,8 +29,8 @@ pub use convert::{
     members_from_wire, members_to_wire, operation_branches, transaction_from_wire, whole_milliseconds,
 };
 pub use error::{
-    ERROR_DOMAIN, ErrorReason, definite, describe, forbidden, is_tls_required, never_sent, not_sent,
-    reason_of, refusal, refused, retry_after, tls_required, with_retry_after,
+    ERROR_DOMAIN, ErrorReason, definite, describe, forbidden, is_tls_required, never_processed, never_sent,
+    not_sent, reason_of, refusal, refused, retry_after, tls_required, with_retry_after,
 };
 pub use participant_version::{add_version, forward_version, version_in};
 

@@ -9,7 +9,7 @@ use tonic::transport::Channel;
 use tonic::{Code, Response, Status, Streaming};
 use unanimo_core::{Address, TransactionId, with_causes};
 use unanimo_proto::certificate::RoleTable;
-use unanimo_proto::never_sent;
+use unanimo_proto::never_processed;
 use unanimo_proto::transport::{
     BadAddress, Connector, Credentials, CredentialsError, PlainText, TcpConnector, TlsConnector,
     certificate_refused,
@@ -385,9 +385,9 @@ impl Operator {
     }
 }
 
-/// Whether the request may have reached the node, and no reply has arrived.
+/// Whether the node may have processed the request, and no reply has arrived.
 fn is_reply_lost(error: &Status) -> bool {
-    is_without_reply(error) && !never_sent(error) && !certificate_refused(error)
+    is_without_reply(error) && !never_processed(error) && !certificate_refused(error)
 }
 
 #[cfg(test)]

@@ -10,7 +10,7 @@ use tonic::{Code, Request, Status};
 use unanimo_proto::identity::add_cluster_identity;
 use unanimo_proto::transport::{Connector, Deadline, MAX_MESSAGE_BYTES};
 use unanimo_proto::v1::coordinator_client::CoordinatorClient;
-use unanimo_proto::{forward_version, never_sent};
+use unanimo_proto::{forward_version, never_processed};
 use unanimo_trace::Span;
 
 use super::GrpcResult;
@@ -105,8 +105,12 @@ impl Forwarder {
             if error.code() == Code::Cancelled && late {
                 return Deadline::exceeded();
             }
-            // The call never left this node. With the original error the caller would have to treat its outcome as unknown.
-            if never_sent(&error) { no_leader() } else { error }
+            // The leader is down or stopping. With the original error the caller would have to treat its outcome as unknown.
+            if never_processed(&error) {
+                no_leader()
+            } else {
+                error
+            }
         })
     }
 

@@ -128,7 +128,8 @@ async fn stop_the_leader_while_voting() -> (Duration, (Status, SubmitAnswer)) {
     (took, (refusal, reply))
 }
 
-#[tokio::test(flavor = "multi_thread")]
+/// With many threads a follower often forwards a call while the old leader closes the connection.
+#[tokio::test(flavor = "multi_thread", worker_threads = 12)]
 async fn no_outcome_is_unknown_when_a_leader_stops_under_load() {
     let errors = retry_if_slow(DRAIN_TIMEOUT, stop_the_leader_under_load).await;
     assert!(errors.is_empty(), "{errors:?}");

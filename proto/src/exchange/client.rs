@@ -115,7 +115,7 @@ impl<E: Exchange> StreamClient<E> {
     /// # Errors
     ///
     /// The errors of the unary call. After `UNAVAILABLE` without an [`ErrorReason`](crate::ErrorReason) the outcome is unknown, unless
-    /// no connection was made.
+    /// the call was [`never_processed`](crate::never_processed).
     pub async fn call<F: Future<Output = Result<E::Answer, Status>>>(
         &self,
         request: impl Fn() -> E::Call,

@@ -5,6 +5,7 @@
 
 mod authority;
 mod calls;
+mod closing_connections;
 mod exchange;
 mod round_trips;
 mod serving;
