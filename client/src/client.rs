@@ -87,7 +87,7 @@ impl Client {
         )
     }
 
-    /// A client with these options over this connector.
+    /// A client with these options over this connector, such as a [`TcpConnector`] or a [`TlsConnector`].
     pub fn new(options: ClientOptions, connector: &dyn Connector) -> Result<Self, ClientError> {
         Self::of_participant(options, connector, IdentityHeader::of(Caller::Cluster))
     }

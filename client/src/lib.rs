@@ -66,4 +66,4 @@ pub use unanimo_core::{
     TransactionId,
 };
 pub use unanimo_proto::ErrorReason;
-pub use unanimo_proto::transport::{Credentials, CredentialsError};
+pub use unanimo_proto::transport::{Credentials, CredentialsError, PlainText, TcpConnector, TlsConnector};
