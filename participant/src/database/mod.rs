@@ -26,4 +26,4 @@ pub use promise_checks::{count_lost, count_reappeared};
 pub use sweep::{abort_interrupted, sweep};
 pub use wrong_setting::{WrongSetting, join_settings};
 
-pub use crate::resource_manager::panic_text;
+pub use crate::resource_manager::{panic_text, queue_deadline};

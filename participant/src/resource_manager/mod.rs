@@ -2,6 +2,7 @@
 
 mod any_resource_manager;
 mod api;
+mod branch_deadline;
 mod calls;
 mod ended_transactions;
 mod missing_holds;
@@ -13,6 +14,8 @@ mod supervisor;
 
 pub(crate) use any_resource_manager::AnyResourceManager;
 pub use api::{Durable, LockHolder, Preparation, ResourceManager, Settlement};
+pub use branch_deadline::queue_deadline;
+pub(crate) use branch_deadline::with_branch_deadline;
 pub(crate) use calls::{JournaledBranch, MAX_POLL_BACKOFF, POLL_INTERVAL, ResourceCalls};
 pub(crate) use ended_transactions::EndedTransactions;
 pub(crate) use pending_sync::{PendingCommit, PendingSync};

@@ -32,9 +32,9 @@ pub struct MariaDbOptions {
     /// Lock timeout of an operation's statements, in whole seconds; with zero they do not wait. After a timeout the vote is No, and a
     /// retry may succeed. Default 1 s. It should be short, because no database detects a deadlock between two services.
     pub lock_timeout: Duration,
-    /// Timeout of each attempt of a transaction's operation, including the wait for a connection, which may take half of it. Default 10 s.
-    /// Holds have a fixed timeout of 30 s, and a fixed lock timeout of 10 s. A login in progress is not interrupted: each of its steps may
-    /// take 5 s.
+    /// Timeout of each attempt of a transaction's operation, including the wait for a connection. Default 10 s. That wait may take half of
+    /// it, and at most half of the time until the transaction's deadline. Each step of a hold has a fixed timeout of 30 s, and a
+    /// fixed lock timeout of 10 s. A login in progress is not interrupted: each of its steps may take 5 s.
     pub operation_timeout: Duration,
     /// Idle timeout for the SQL transaction of an interactive transaction, in whole seconds. After it the server rolls back, even if the
     /// service hangs. Default: the participant's [`joined_for_at_most`](ParticipantOptions::joined_for_at_most) plus ten seconds.

@@ -39,7 +39,8 @@ pub struct PostgresOptions {
     /// should be short, because no database detects a deadlock between two services. The server applies it to each wait, and a statement on
     /// a hot row may wait for many holders in turn.
     pub lock_timeout: Duration,
-    /// Maximum duration of an operation, including the wait for a connection, which may take half of it. Default 10 s.
+    /// Maximum duration of an operation, including the wait for a connection. Default 10 s. That wait may take half of it, and at most half
+    /// of the time until the transaction's deadline.
     pub operation_timeout: Duration,
     /// Idle timeout for the SQL transaction of an interactive transaction. When it expires, the server rolls back, even if the service
     /// hangs, or has stopped its participant. Default: the participant's [`joined_for_at_most`](ParticipantOptions::joined_for_at_most)

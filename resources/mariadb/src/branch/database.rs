@@ -9,7 +9,7 @@ use mysql_async::Row;
 use mysql_async::prelude::{FromRow, FromValue};
 use tokio::time::{Instant, timeout, timeout_at};
 use unanimo_core::BUSY;
-use unanimo_participant::database::{DecisionQueue, EarlierRuns, HoldExpiry};
+use unanimo_participant::database::{DecisionQueue, EarlierRuns, HoldExpiry, queue_deadline};
 use unanimo_participant::{Preparation, ResourceError, TransactionId};
 
 use super::branches::{Branches, Call};
@@ -177,9 +177,7 @@ impl Database {
         self.take_over().await?;
         loop {
             let remaining = deadline.saturating_duration_since(Instant::now());
-            // The queue gets half of the timeout. Otherwise, under overload, each operation would time out just after it got its
-            // connection, and close it.
-            let queue_deadline = deadline - self.operation_timeout / 2;
+            let queue_deadline = queue_deadline(deadline, self.operation_timeout);
             let Some(permit) = self.operations.permit(queue_deadline).await else {
                 return Ok(None);
             };

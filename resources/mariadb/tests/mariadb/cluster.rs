@@ -7,11 +7,12 @@ use local_processes::{NodeConfig, PortBlock, Processes};
 use serde::{Deserialize, Serialize};
 use tempfile::TempDir;
 use tokio::net::TcpListener;
-use unanimo_client::{Client, Decision, Operation};
+use tokio::time::timeout;
+use unanimo_client::{AbortReason, Client, ClientOptions, Decision, Operation, TcpConnector};
 use unanimo_coordinator::Config;
 use unanimo_mariadb::mysql_async::prelude::Queryable as _;
 use unanimo_mariadb::{BoxError, MariaDb, MariaDbOptions, Reservation, Sql, Vote};
-use unanimo_participant::{Participant, ParticipantOptions, ResourceManager};
+use unanimo_participant::{Participant, ParticipantOptions, Preparation, ResourceManager};
 
 use crate::support::{TIMEOUT, World, connect_with_retry, connect_xa};
 
@@ -177,4 +178,43 @@ async fn two_services_sell_out_without_overselling() {
                 and (select count(*) from sold) = 20
                 and not exists (select 1 from unanimo_branches where length(transaction) = 36)";
     world.wait_until(left).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_exhausted_pool_votes_no_before_a_short_voting_deadline() {
+    let (world, shop) = (World::new("short_votes").await, Shop::start().await);
+    world
+        .run("create table orders (id bigint primary key, item text) engine = InnoDB")
+        .await;
+    let orders = shop.options("short_votes", 1);
+    let mut database = database_options(&world.url, &orders);
+    database.connections = 1;
+    let manager = connect_xa(database).await.operation(take_order);
+    shop.serve(orders.clone(), manager.clone()).await;
+    let mut initiator = ClientOptions::new(orders.cluster, orders.coordinators);
+    initiator.voting_timeout = Some(Duration::from_millis(500));
+    let client = Client::new(initiator, &TcpConnector::default()).unwrap();
+    let order = Operation::new(r#"{"id": 1, "item": "lamp"}"#);
+    let open = manager.prepare(client.new_transaction(), order.to_shared());
+    assert!(matches!(open.await, Ok(Preparation::Yes { .. })));
+
+    let refused = timeout(TIMEOUT, async {
+        loop {
+            let branches = vec![(orders.name.clone(), order.clone())];
+            match client
+                .submit(client.new_transaction(), branches, TIMEOUT)
+                .await
+                .unwrap()
+            {
+                Decision::Abort(AbortReason::VotedNo { reason, .. }) => return reason,
+                // A stall can make an attempt miss its deadline.
+                Decision::Abort(AbortReason::DeadlinePassed { .. }) => {}
+                other => panic!("{other:?}"),
+            }
+        }
+    });
+    assert_eq!(
+        refused.await.unwrap(),
+        "busy: all database connections are in use"
+    );
 }

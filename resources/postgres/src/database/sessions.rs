@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use tokio::time::{Instant, timeout, timeout_at};
-use unanimo_participant::database::DecisionQueue;
+use unanimo_participant::database::{DecisionQueue, queue_deadline};
 use unanimo_participant::{ResourceError, TransactionId};
 
 use super::prepared_watch::PreparedWatch;
@@ -139,9 +139,7 @@ impl<D: Driver> Sessions<D> {
         transaction: TransactionId,
         deadline: Instant,
     ) -> Result<Option<Lease<D::Connection>>, ResourceError> {
-        // The queue gets half of the timeout. Otherwise, under overload, each operation would time out just after it got its
-        // connection, and close it.
-        let queue_deadline = deadline - self.operation_timeout / 2;
+        let queue_deadline = queue_deadline(deadline, self.operation_timeout);
         // Both are cancel-safe.
         let permit = tokio::select! {
             biased;

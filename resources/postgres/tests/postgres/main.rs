@@ -37,6 +37,7 @@ mod lockout;
 mod lost_answers;
 mod lost_cluster;
 mod migrations;
+mod overload;
 mod pipelined_statements;
 mod pooled_processes;
 mod processes;
