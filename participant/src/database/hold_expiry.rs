@@ -1,9 +1,10 @@
-//! Schedules the searches for expired holds: periodically, and after a refusal that such holds may have caused.
+//! Schedules the searches for expired holds: periodically, and after a refusal that such holds may have caused. Their releases take
+//! priority over waiting customers.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use tokio::sync::OnceCell;
+use tokio::sync::{OnceCell, Semaphore, SemaphorePermit};
 use tokio::time::{sleep, timeout};
 use unanimo_core::{BUSY, HoldId, ParticipantId};
 
@@ -18,13 +19,15 @@ pub struct HoldExpiry {
     expired_holds: ExpiredHolds,
     /// The searches that follow refusals.
     searches: CallBatcher<HoldSearch>,
+    /// One permit for each connection of the pool for holds.
+    customers: Semaphore,
     operation_timeout: Duration,
     interval: Duration,
 }
 
 impl HoldExpiry {
-    /// `connections` is the size of the pool for holds, and releasing expired holds uses half of it. Callers of the service wait for at
-    /// most `operation_timeout`.
+    /// `connections` is the size of the pool for holds, and releasing expired holds uses up to half of it. Callers of the service wait
+    /// for at most `operation_timeout`.
     pub fn new(
         participant: ParticipantId,
         connections: usize,
@@ -36,6 +39,7 @@ impl HoldExpiry {
             enabled: OnceCell::new(),
             expired_holds: ExpiredHolds::new(connections, operation_timeout),
             searches: CallBatcher::default(),
+            customers: Semaphore::new(connections.max(1)),
             operation_timeout,
             interval,
         }
@@ -56,6 +60,18 @@ impl HoldExpiry {
     /// Whether the service has enabled holds. If so, their table exists.
     pub fn is_enabled(&self) -> bool {
         self.enabled.initialized()
+    }
+
+    /// Admits customers' calls to the pool for holds, in arrival order. They wait here, so that the release of an expired hold does not
+    /// queue behind them in the pool. The caller keeps the permit until it has released its connection.
+    ///
+    /// # Errors
+    ///
+    /// Earlier calls have occupied all connections for the whole time.
+    pub async fn admit_customer(&self, within: Duration) -> Result<SemaphorePermit<'_>, ResourceError> {
+        let acquired = timeout(within, self.customers.acquire()).await;
+        let exhausted = || ResourceError::unavailable("the connection pool for holds is exhausted");
+        acquired.ok().and_then(Result::ok).ok_or_else(exhausted)
     }
 
     /// Runs `search` periodically, until the database is dropped. `expiry` returns the database's instance of this type.

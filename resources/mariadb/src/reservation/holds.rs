@@ -17,7 +17,7 @@ use super::decision::{End, unreadable};
 use super::{Reservation, Reservations, hold_table};
 use crate::branch::database::Database;
 use crate::check::{create_table, with_check_timeout};
-use crate::connections::deadline::unavailable;
+use crate::connections::deadline::{TIMEOUT, unavailable};
 use crate::connections::failure::{BoxError, Failure};
 use crate::connections::session::{BEGIN, RELEASE_GUARD, ROLLBACK, Session};
 use crate::connections::sql::Sql;
@@ -96,6 +96,12 @@ impl<R: Reservation> Holds<R> {
     ///
     /// After an error the hold may remain until it expires.
     pub async fn release(&self, hold: &HoldId) -> Result<bool, ResourceError> {
+        let _permit = self
+            .reservations
+            .database
+            .hold_expiry()
+            .admit_customer(TIMEOUT)
+            .await?;
         let released = self.reservations.release_hold(hold, Hold::may_be_released);
         Ok(released.await??)
     }
@@ -111,6 +117,7 @@ impl<R: Reservation> Holds<R> {
             database, service, ..
         } = &self.reservations;
         let names = database.names();
+        let _permit = database.hold_expiry().admit_customer(TIMEOUT).await?;
         let (session, _) = database.begin_hold::<mysql_async::Row>(BEGIN).await?;
         let voted = kill_if_cancelled(database, &session, async {
             // Locks the hold's row before the service's rows, in the same order as `release_hold`, so that the two cannot deadlock.

@@ -424,3 +424,28 @@ async fn a_page_of_promised_holds_does_not_hide_an_expired_one() {
     world.run(&add_promised).await;
     assert!(try_hold(&holds, &id("cart-2"), "lamp", HOUR).await);
 }
+
+#[tokio::test]
+async fn an_expired_hold_is_released_ahead_of_waiting_customers() {
+    let world = World::with_one_lamp("queued_customers").await;
+    let mut options = world.options();
+    options.connections = 1;
+    let manager = world.reserving_with(options).await;
+    let holds = manager.holds().await.unwrap();
+    let held = holds.hold(&id("expired"), take_lamp(), Duration::ZERO).await;
+    assert_eq!(held.unwrap(), Vote::Yes);
+    let slow = Script {
+        reserve: vec!["do sleep(0.05)".to_owned()],
+        ..Script::default()
+    };
+    let browse = async |number| {
+        holds
+            .hold(&id(&format!("cart-{number}")), slow.bytes(), HOUR)
+            .await
+    };
+    tokio::select! {
+        biased;
+        _ = join_all((0..400).map(browse)) => panic!("the release waited for all customers"),
+        _ = yes(&manager, 1, take_lamp()) => {}
+    }
+}

@@ -79,6 +79,12 @@ impl<R: Reservation<D::Connection>, D: Driver> Holds<R, D> {
     ///
     /// The hold may still exist, until it expires.
     pub async fn release(&self, hold: &HoldId) -> Result<bool, ResourceError> {
+        let _permit = self
+            .reservations
+            .database
+            .hold_expiry()
+            .admit_customer(TIMEOUT)
+            .await?;
         self.reservations.release_hold(hold, ReleaseCause::Request).await
     }
 
@@ -91,6 +97,7 @@ impl<R: Reservation<D::Connection>, D: Driver> Holds<R, D> {
     ) -> Result<Vote, ResourceError> {
         let Reservations { database, service } = &self.reservations;
         let names = &database.server().names;
+        let _permit = database.hold_expiry().admit_customer(TIMEOUT).await?;
         let mut session = database
             .sessions()
             .begin_hold(hold.placeholder_transaction())

@@ -145,3 +145,25 @@ async fn a_page_of_promised_holds_does_not_hide_an_expired_one() {
         Vote::Yes
     );
 }
+
+#[tokio::test]
+async fn an_expired_hold_is_released_ahead_of_waiting_customers() {
+    let world = World::with_one_lamp("queued_customers").await;
+    let mut options = world.options();
+    options.connections = 1;
+    let manager = world.reserving_with(options).await;
+    let holds = manager.holds().await.unwrap();
+    let held = holds.hold(&id("expired"), take_lamp(), Duration::ZERO).await;
+    assert_eq!(held.unwrap(), Vote::Yes);
+    let slow = Plan::new([&["select pg_sleep(0.05)"], &[], &[]]);
+    let browse = async |number| {
+        holds
+            .hold(&id(&format!("cart-{number}")), slow.bytes(), HOUR)
+            .await
+    };
+    tokio::select! {
+        biased;
+        _ = join_all((0..400).map(browse)) => panic!("the release waited for all customers"),
+        _ = yes(&manager, 1, take_lamp()) => {}
+    }
+}
