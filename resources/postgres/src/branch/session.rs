@@ -101,10 +101,12 @@ impl<D: Driver> Session<D> {
         self.is_stale |= is_stale::<D>(&*error);
         let may_be_outdated = !self.lease.is_pooled && is_type_mismatch::<D>(&*error);
         match Failure::of::<D>(error) {
-            Failure::Refused(reason)
-                if may_be_outdated && self.lease.caches.note_mismatch(&reason) && !self.lease.is_new =>
-            {
-                Failure::Refused(format!("{BUSY} {reason}"))
+            Failure::Refused(reason) if may_be_outdated => {
+                let is_new_mismatch = self.lease.caches.note_mismatch(&reason);
+                Failure::Refused(match is_new_mismatch && !self.lease.is_new {
+                    true => format!("{BUSY} {reason}"),
+                    false => reason,
+                })
             }
             failure => failure,
         }

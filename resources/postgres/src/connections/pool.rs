@@ -70,6 +70,18 @@ struct IdleConnection<C> {
     is_new: bool,
 }
 
+impl<C> IdleConnection<C> {
+    fn new(connection: C) -> Self {
+        Self {
+            connection,
+            application: None,
+            statements: Vec::new(),
+            caches: CacheExpiry::default(),
+            is_new: true,
+        }
+    }
+}
+
 /// Why no connection was leased.
 pub(crate) enum NoConnection {
     /// All connections are in use.
@@ -94,13 +106,7 @@ impl<D: Driver> Pool<D> {
     /// Adds a connection that was never leased.
     pub(crate) fn add(&self, connection: D::Connection) {
         self.opened.fetch_add(1, Ordering::Relaxed);
-        self.idle.push(IdleConnection {
-            connection,
-            application: None,
-            statements: Vec::new(),
-            caches: CacheExpiry::default(),
-            is_new: true,
-        });
+        self.idle.push(IdleConnection::new(connection));
     }
 
     /// Opens a connection in advance.
@@ -181,14 +187,8 @@ impl<D: Driver> Pool<D> {
             is_new,
         } = match idle {
             Some(idle) => idle,
-            None => IdleConnection {
-                // Boxed, because the future of a login is large, and every statement would copy it.
-                connection: Box::pin(self.connect()).await?,
-                application: None,
-                statements: Vec::new(),
-                caches: CacheExpiry::default(),
-                is_new: true,
-            },
+            // Boxed, because the future of a login is large, and every statement would copy it.
+            None => IdleConnection::new(Box::pin(self.connect()).await?),
         };
         Ok(Lease {
             connection,

@@ -31,6 +31,8 @@ async fn sell_fares(world: &World, labels: &str) -> Postgres {
 async fn a_statement_invalidated_by_a_migration_causes_a_retryable_no() {
     let world = World::new("outdated").await;
     let postgres = world.start().await;
+    // The rate limit after this refusal must not delay the recovery.
+    no(&postgres, 4, Script::new(&["select 1 / 0"]).bytes()).await;
     let insert = Script::new(&["insert into seats values (1, 'a') returning *"]);
     warm_up(&postgres, insert.bytes()).await;
     let migration = "alter table seats add column note text";
