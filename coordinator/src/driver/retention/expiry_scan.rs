@@ -190,11 +190,14 @@ mod tests {
         entries
             .entries
             .borrow_mut()
-            .extend((0..300).map(|number| (number, false)));
+            .extend((0..3000).map(|number| (number, false)));
         entries.is_down.set(true);
-        entries.tick(&mut scan).await;
+        assert_eq!(
+            entries.tick(&mut scan).await,
+            ENTRIES_PER_ROUND.next_multiple_of(PAGE)
+        );
         entries.is_down.set(false);
-        assert_eq!(entries.tick(&mut scan).await, 300);
+        assert_eq!(entries.tick(&mut scan).await, 3000);
         assert!(entries.entries.borrow().is_empty());
     }
 }

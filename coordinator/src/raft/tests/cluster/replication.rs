@@ -245,7 +245,12 @@ async fn one_snapshot_suffices_although_its_transfer_outlasts_the_retained_entri
             .until("purged", |status| status.purged >= Some(before))
             .await;
     }
-    let mut cluster = Cluster::form(3, |options| options.keep_entries = 10).await;
+    let mut cluster = Cluster::form(3, |options| {
+        options.keep_entries = 10;
+        // The leader's lease and the replication stream have to outlast a stalled disk.
+        options.election_max_ms = 15_000;
+    })
+    .await;
     let leader = cluster.leader().await;
     let away = 1 + leader % 3;
     cluster.settle().await;
@@ -280,6 +285,9 @@ async fn a_leader_restored_from_a_snapshot_has_the_keys_of_undecided_transaction
     for number in 0..150 {
         node.propose(vec![decide(number, 2, 1)]).await.unwrap();
     }
+    // The indexes of automatic snapshots depend on timing.
+    node.until_caught_up(node).await;
+    node.replica.take_snapshot().await.unwrap();
     node.until("purged", |status| status.purged > Some(100)).await;
     let back = cluster.start(away).await;
     back.until("installed a snapshot", |status| status.snapshot > Some(100))
