@@ -34,6 +34,7 @@ pub mod mutants;
 pub mod participant;
 mod promise;
 mod record;
+pub mod registration;
 pub mod table;
 mod text;
 mod transaction;

@@ -86,6 +86,11 @@ fn scopes() -> Vec<Scope> {
         instant_sync: true,
         ..named("processes with a shared journal")
     };
+    let renewals = Scope {
+        renewals: 1,
+        generations: true,
+        ..named("renewals")
+    };
     let abort_requests = Scope {
         abort_requests: true,
         instant_sync: true,
@@ -157,7 +162,22 @@ fn scopes() -> Vec<Scope> {
                 ..old_copies
             },
         ),
-        shared_journal,
+        wide_or_narrow(
+            Scope {
+                crashes: 1,
+                old_copies: 1,
+                instant_sync: true,
+                ..renewals.clone()
+            },
+            renewals,
+        ),
+        wide_or_narrow(
+            Scope {
+                renewals: 1,
+                ..shared_journal.clone()
+            },
+            shared_journal,
+        ),
         Scope {
             requests: &[(0, 0b11), (1, 0b01)],
             one_key: true,

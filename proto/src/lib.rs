@@ -24,9 +24,9 @@ pub use context::{BRANCH_KEY, BadContext, BranchReport, BranchState, CONTEXT_KEY
 pub use convert::{
     AbortMessage, CommitMessage, Inquiry, InquiryAnswer, MalformedMessage, MalformedRegistration, Outcome,
     ParticipantAnswer, ParticipantCall, ParticipantMessage, ParticipantReply, PrepareMessage, PrepareVote,
-    RegisterMessage, Registering, RegistrationPurpose, RegistrationReceipt, audit_entry_to_wire,
-    check_cluster, decode_members, encode_members, encode_names, known_members, malformed_answer,
-    members_from_wire, members_to_wire, operation_branches, transaction_from_wire, whole_milliseconds,
+    RegisterMessage, Registering, RegistrationReceipt, audit_entry_to_wire, check_cluster, decode_members,
+    encode_members, encode_names, known_members, malformed_answer, members_from_wire, members_to_wire,
+    operation_branches, transaction_from_wire, whole_milliseconds,
 };
 pub use error::{
     ERROR_DOMAIN, ErrorReason, definite, describe, forbidden, is_tls_required, never_processed, never_sent,

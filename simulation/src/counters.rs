@@ -121,6 +121,7 @@ counted! {
     ResultLostAndCallRepeated "result_lost_and_call_repeated";
     UndecidedReported "undecided_reported";
     UnknownMemberFoundRegistered "unknown_member_found_registered";
+    RenewalOvertaken "renewal_overtaken";
 }
 
 /// The number of occurrences of each event.

@@ -55,6 +55,10 @@ pub(crate) enum Event<'a> {
         node: Node,
         why: &'static str,
     },
+    /// The participant takes its data for an old copy, and stops.
+    Outdated {
+        node: Node,
+    },
     /// The participant's disk was replaced: if `old`, by an old copy whose journal ends at `end`; otherwise by its newest disk.
     DiskReplaced {
         node: Node,

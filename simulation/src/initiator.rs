@@ -226,7 +226,7 @@ impl World {
             return;
         }
         match answer {
-            CoordinatorReply::Registered(_) | CoordinatorReply::Inquired(_) => {
+            CoordinatorReply::Registered(..) | CoordinatorReply::Inquired(_) => {
                 unreachable!("unexpected reply to an initiator: {answer:?}")
             }
             CoordinatorReply::Decided(transaction, decision) => {

@@ -4,6 +4,7 @@ use std::fmt;
 use std::rc::Rc;
 
 use unanimo_core::coordinator::Refusal;
+use unanimo_core::registration::{RegistrationPurpose, RegistrationReply};
 use unanimo_core::table::{Command, Witness};
 use unanimo_core::{
     BranchInput, Decision, Generation, JoinAnswer, Members, Request, RequestHash, Timestamp, TransactionId,
@@ -50,7 +51,7 @@ pub(crate) enum CoordinatorRequest {
         transaction: TransactionId,
     },
     /// A participant registers at its address.
-    Register(Command),
+    Register(Command, RegistrationPurpose),
     /// A participant is in doubt.
     Inquire(Rc<Vec<BranchInquiry>>),
 }
@@ -61,7 +62,7 @@ impl CoordinatorRequest {
         match self {
             Self::Submit { request, .. } => request.branches().keys().cloned().collect(),
             Self::Commit { members, .. } | Self::Abort { members, .. } => (**members).clone(),
-            Self::Begin | Self::Outcome { .. } | Self::Register(_) | Self::Inquire(_) => Members::new(),
+            Self::Begin | Self::Outcome { .. } | Self::Register(..) | Self::Inquire(_) => Members::new(),
         }
     }
 }
@@ -72,8 +73,8 @@ pub(crate) enum CoordinatorReply {
     Begun(Timestamp),
     /// Sent only in reply to an `Outcome` query.
     Undecided,
-    /// Whether the cluster accepted the registration; false if it has seen a newer state of the participant's journal.
-    Registered(bool),
+    /// The reply to the registration with this witness.
+    Registered(Witness, RegistrationReply),
     Inquired(Vec<(TransactionId, RequestHash, InquiryAnswer)>),
     Refused(RefusalReason),
 }
@@ -219,12 +220,12 @@ impl Message {
         match self {
             Self::Call { request, .. } => match request {
                 CoordinatorRequest::Inquire(_) => 9,
-                CoordinatorRequest::Register(_) => 11,
+                CoordinatorRequest::Register(..) => 11,
                 _ => 0,
             },
             Self::Answered { answer, .. } => match answer {
                 CoordinatorReply::Inquired(_) => 10,
-                CoordinatorReply::Registered(_) => 12,
+                CoordinatorReply::Registered(..) => 12,
                 _ => 1,
             },
             Self::Input { input, .. } => match input {
@@ -257,7 +258,7 @@ impl Message {
                 | CoordinatorRequest::Abort { transaction, .. }
                 | CoordinatorRequest::Outcome { transaction } => Some(*transaction),
                 CoordinatorRequest::Begin
-                | CoordinatorRequest::Register(_)
+                | CoordinatorRequest::Register(..)
                 | CoordinatorRequest::Inquire(_) => None,
             },
             Self::Answered {

@@ -36,6 +36,7 @@ fn the_rules_hold_and_transactions_commit_and_abort() {
         "aborted",
         "adopted_by_a_new_leader",
         "tombstone_refused_a_prepare",
+        "renewal_overtaken",
     ] {
         assert!(counters[counter] > 0, "{counter}: {counters:?}");
     }

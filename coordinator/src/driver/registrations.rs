@@ -3,9 +3,10 @@
 use std::net::{Ipv4Addr, Ipv6Addr};
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use unanimo_core::registration::RegistrationReply;
 use unanimo_core::table::{Addresses, Command, CommandResult, Horizon, View as _};
 use unanimo_core::{Address, Generation, ParticipantId, Position};
-use unanimo_proto::{RegisterMessage, RegistrationPurpose};
+use unanimo_proto::RegisterMessage;
 
 use super::state::DriverState;
 use super::{Driver, DriverError};
@@ -58,18 +59,18 @@ impl Driver {
             participant: participant.clone(),
             registration,
         };
-        match self.shared.propose(command).await? {
+        let result = self.shared.propose(command).await?;
+        if let RegistrationReply::LaterPosition(position) = RegistrationReply::of(purpose, &offered, &result)
+        {
+            return Ok(Some(position));
+        }
+        match result {
             CommandResult::Registered => {
                 self.shared
                     .participants
                     .drop_stale_connections(&participant, &offered.addresses);
                 tracing::info!(%participant, address = %offered.addresses, generation = %offered.witness.generation, "registered");
                 Ok(None)
-            }
-            CommandResult::Outdated { known }
-                if purpose == RegistrationPurpose::Renewal && offered.is_overtaken_by(&known) =>
-            {
-                Ok(Some(known.witness.position))
             }
             CommandResult::Outdated { known } if known.is_lost() => Err(DriverError::Outdated(format!(
                 "participant {participant} was removed because its data was lost, and no copy of it may run: give the service a new \

@@ -62,14 +62,6 @@ impl RegistryEntry {
         self.witness == LAST
     }
 
-    /// Whether `known` differs from this registration only by a later position. Either a vote has overtaken the registration, or it comes
-    /// from an old copy of the data; only the participant's journal shows which.
-    pub fn is_overtaken_by(&self, known: &Self) -> bool {
-        self.addresses == known.addresses
-            && self.witness.generation == known.witness.generation
-            && self.witness.position < known.witness.position
-    }
-
     /// Whether the participant was removed. Its witness is kept.
     pub fn is_removed(&self) -> bool {
         self.addresses == Addresses::None

@@ -337,8 +337,7 @@ impl State {
                 applied,
             ) => {
                 let member = model.names.number_of(&participant);
-                let confirmed = applied == CommandResult::Registered;
-                self.handle_registration_reply(model, member, &registration, confirmed);
+                self.handle_registration_reply(model, member, &registration, &applied);
             }
             (Command::Bind { binding, .. }, CommandResult::Bound(bound)) if self.node(proposed.by).leads => {
                 let request = model.names.number_of_request(binding.request_hash);

@@ -87,6 +87,10 @@ pub(crate) enum Action {
         member: u8,
         node: u8,
     },
+    Renew {
+        member: u8,
+        node: u8,
+    },
     /// The leader crashes. Its pending proposals are committed if `keeps_proposals` is set, and lost otherwise.
     LeaderDies {
         keeps_proposals: bool,
@@ -158,6 +162,7 @@ impl Protocol {
                 leader_changes: u8::from(self.scope.leader != LeaderChange::Never),
                 old_copies: self.scope.old_copies,
             },
+            renewals_left: self.scope.renewals,
         };
         state.node_mut(0).leads = true;
         for request in 0..self.scope.begun {
@@ -168,6 +173,10 @@ impl Protocol {
 
     fn add_initiator_and_timer_steps(&self, state: &State, actions: &mut Vec<Action>) {
         for node in (0..2).filter(|node| state.node(*node).leads) {
+            // Only the first member renews, which limits the state space.
+            if state.renewals_left > 0 && state.member(0).is_registered() {
+                actions.push(Action::Renew { member: 0, node });
+            }
             if self.scope.retries {
                 actions.extend(
                     self.names
@@ -407,6 +416,10 @@ impl Model for Protocol {
                 state.restore_old_copy(self, member, records);
             }
             Action::Register { member, node } => state.register(self, member, node),
+            Action::Renew { member, node } => {
+                state.renewals_left -= 1;
+                state.register(self, member, node);
+            }
             Action::LeaderDies { keeps_proposals } => self.crash_leader(&mut state, keeps_proposals),
             Action::LeaderDeposed { keeps_proposals } => self.depose_leader(&mut state, keeps_proposals),
             Action::Sweep { node } => state.take_over(self, node),

@@ -6,7 +6,8 @@ use bytes::Bytes;
 use unanimo_core::participant::{
     Admission, JournalState, Recovery, Watermark, commit_witness, must_apply, vote_witness,
 };
-use unanimo_core::table::{Addresses, Command, RegistryEntry, Witness};
+use unanimo_core::registration::{RegistrationPurpose, RegistrationReply, RegistrationVerdict};
+use unanimo_core::table::{Addresses, Command, CommandResult, RegistryEntry, Witness};
 use unanimo_core::{
     AbortReason, Branch, BranchEffect, BranchEffects, BranchInput, BranchPhase, Decision, Finish, Generation,
     Position, PrepareRequest, Record, Resolution, TransactionId, Vote,
@@ -382,8 +383,7 @@ impl State {
         let survivor = self.member_mut(member);
         (survivor.lost_processes, survivor.is_unlisted) = (survivor.lost_processes + 1, true);
         // Each change of the addresses advances the journal position.
-        let (generation, identity) = (survivor.generation, None);
-        survivor.disk.push(Record::Registered { generation, identity });
+        survivor.disk.push(survivor.registered_record());
     }
 
     /// Drops the volatile state. The first `keep` unsynced records survive.
@@ -467,18 +467,12 @@ impl State {
         *self.member_mut(member) = after;
     }
 
-    /// Proposes a registration. Its position is the end of the journal at startup, or the current end after the loss of a process that
-    /// shared the journal.
+    /// Proposes a registration.
     pub(crate) fn register(&mut self, model: &Protocol, member: u8, node: u8) {
         let from = self.member(member);
-        let position = match from.is_unlisted {
-            true => Position(from.disk.len() as u64),
-            false => from.start_position,
-        };
-        let generation = from.generation;
         let registration = RegistryEntry {
             addresses: from.addresses(model),
-            witness: Witness { generation, position },
+            witness: from.witness_to_register(),
         };
         let participant = model.names.participant(member).clone();
         self.propose(
@@ -496,29 +490,37 @@ impl State {
         model: &Protocol,
         member: u8,
         registration: &RegistryEntry,
-        confirmed: bool,
+        result: &CommandResult,
     ) {
-        let Witness { generation, position } = registration.witness;
-        if self.member(member).generation != generation {
+        let (offered, changed) = (registration.witness, self.member_mut(member));
+        if changed.generation != offered.generation {
             return;
         }
-        let is_latest = registration.addresses == self.member(member).addresses(model);
-        let changed = self.member_mut(member);
-        if changed.lost_processes > 0 && (confirmed || position < Position(changed.disk.len() as u64)) {
-            // With a shared journal, a refusal is not final if the journal has grown since the registration. The participant retries until
-            // the cluster confirms its latest addresses.
-            changed.is_unlisted &= !(confirmed && is_latest);
-            return;
-        }
-        let record = Record::Registered {
-            generation,
-            identity: None,
+        let purpose = match offered == changed.start() {
+            true => RegistrationPurpose::Start,
+            false => RegistrationPurpose::Renewal,
         };
-        if !confirmed {
-            model.tally.increment(StepKind::OldCopyRefused);
-            changed.refused = true;
-        } else if !changed.disk.contains(&record) && !changed.tail.contains(&record) {
-            changed.tail.push(record);
+        let reply = RegistrationReply::of(purpose, registration, result);
+        if let RegistrationReply::LaterPosition(_) = reply {
+            model.tally.increment(StepKind::RenewalOvertaken);
+        }
+        match reply.verdict(offered, changed.witness_to_register()) {
+            RegistrationVerdict::Confirmed => {
+                changed.is_unlisted &= registration.addresses != changed.addresses(model);
+                let record = changed.registered_record();
+                if !changed.is_registered() && !changed.tail.contains(&record) {
+                    changed.tail.push(record);
+                }
+            }
+            // The participant retries until the cluster has its generation and its addresses.
+            RegistrationVerdict::Overtaken | RegistrationVerdict::Inconclusive => {}
+            RegistrationVerdict::Refused | RegistrationVerdict::MissingPosition(_) => {
+                model.tally.increment(StepKind::OldCopyRefused);
+                changed.refused = true;
+                if !changed.has_old_copy {
+                    self.record_violation(Rule::NoAlarm, "the newest data is taken for an old copy");
+                }
+            }
         }
     }
 
@@ -815,11 +817,7 @@ impl State {
         }
         let from = self.member(member);
         let (generation, durable) = (from.generation, Position(from.disk.len() as u64));
-        let is_registered = from.disk.contains(&Record::Registered {
-            generation,
-            identity: None,
-        });
-        let witness = commit_witness(is_registered, generation, durable);
+        let witness = commit_witness(from.is_registered(), generation, durable);
         let envelope = Envelope {
             node,
             member,
@@ -839,6 +837,29 @@ impl Member {
         Witness {
             generation: self.generation,
             position: self.start_position,
+        }
+    }
+
+    fn registered_record(&self) -> Record {
+        Record::Registered {
+            generation: self.generation,
+            identity: None,
+        }
+    }
+
+    /// Whether the confirmation of its generation is durable.
+    pub(crate) fn is_registered(&self) -> bool {
+        self.disk.contains(&self.registered_record())
+    }
+
+    /// The end of the journal: at startup until the generation is confirmed, and the current one after that.
+    fn witness_to_register(&self) -> Witness {
+        match self.is_registered() {
+            true => Witness {
+                position: Position(self.disk.len() as u64),
+                ..self.start()
+            },
+            false => self.start(),
         }
     }
 

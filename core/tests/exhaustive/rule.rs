@@ -72,12 +72,13 @@ pub(crate) enum StepKind {
     PrepareMetTombstone,
     PrepareMismatch,
     ReadOnlyThenPromised,
+    RenewalOvertaken,
     Superseded,
     UnknownAcknowledged,
 }
 
 impl StepKind {
-    pub(crate) const ALL: [Self; 27] = [
+    pub(crate) const ALL: [Self; 28] = [
         Self::AbortOvertookPrepare,
         Self::AbortWhileWorking,
         Self::AbortWhilePromising,
@@ -103,6 +104,7 @@ impl StepKind {
         Self::PrepareMetTombstone,
         Self::PrepareMismatch,
         Self::ReadOnlyThenPromised,
+        Self::RenewalOvertaken,
         Self::Superseded,
         Self::UnknownAcknowledged,
     ];

@@ -45,6 +45,8 @@ pub(crate) struct Scope {
     pub(crate) forgetting: bool,
     /// Whether generations are checked: participants register at each start (R11).
     pub(crate) generations: bool,
+    /// The number of registrations in a confirmed generation, besides those that change addresses.
+    pub(crate) renewals: u8,
     /// The number of crashes after which the disk may be an old copy.
     pub(crate) old_copies: u8,
 }
@@ -69,6 +71,7 @@ impl Scope {
             abort_requests: false,
             forgetting: false,
             generations: false,
+            renewals: 0,
             old_copies: 0,
         }
     }

@@ -56,6 +56,7 @@ pub(crate) struct State {
     pub(crate) network: Arc<BTreeSet<Envelope>>,
     pub(crate) facts: Arc<Facts>,
     pub(crate) faults: Faults,
+    pub(crate) renewals_left: u8,
 }
 
 impl State {

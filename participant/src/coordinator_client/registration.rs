@@ -4,11 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use unanimo_client::{CallError, Client};
+use unanimo_core::registration::{RegistrationPurpose, RegistrationReply, RegistrationVerdict};
 use unanimo_core::table::{Addresses, ClusterIdentity, RegistryEntry, Witness};
 use unanimo_core::{Address, Generation, Position, TransactionId};
 use unanimo_proto::identity::IdentityHeader;
 use unanimo_proto::transport::Credentials;
-use unanimo_proto::{ErrorReason, RegisterMessage, RegistrationPurpose, RegistrationReceipt};
+use unanimo_proto::{ErrorReason, RegisterMessage, RegistrationReceipt};
 
 use crate::backoff::Jitter;
 use crate::branch::BranchRecovery;
@@ -79,18 +80,13 @@ pub(super) async fn register_once(
     Ok(receipt)
 }
 
-/// Fails if the cluster has seen a position that the journal lacks (R11). `reached` must be read after the reply. The caller must not
-/// retry, because new records would hide the missing ones.
-pub(super) fn check_position(receipt: &RegistrationReceipt, reached: Position) -> Result<(), StopReason> {
-    match receipt.later_position {
-        Some(seen) if seen > reached => Err(StopReason::Outdated {
-            message: format!(
-                "the journal is at {reached}, but the cluster has seen {seen} in the same generation: the participant runs from an old \
-                 copy of its data, such as a resumed snapshot. Start it from its newest data; if that is lost, give the service a new \
-                 participant name"
-            ),
-        }),
-        Some(_) | None => Ok(()),
+/// The stop reason for [`RegistrationVerdict::MissingPosition`].
+pub(super) fn missing_position(seen: Position, reached: Position) -> StopReason {
+    StopReason::Outdated {
+        message: format!(
+            "the journal is at {reached}, but the cluster has seen {seen} in the same generation: the participant runs from an old copy of \
+             its data, such as a resumed snapshot. Start it from its newest data; if that is lost, give the service a new participant name"
+        ),
     }
 }
 
@@ -224,23 +220,25 @@ impl Registrar {
             }
             // The position is read second, so that it covers every branch in `ended`.
             let ended = self.ended.end();
-            let reached = self.store.durable();
+            let offered = self.durable_witness();
             let registered = tokio::select! {
                 () = self.lifecycle.stopping() => return,
-                registered = self.register(Position(reached.get()), RegistrationPurpose::Renewal) => registered,
+                registered = self.register(offered.position, RegistrationPurpose::Renewal) => registered,
             };
+            let current = self.durable_witness();
             if let Ok(receipt) = &registered
-                && let Err(reason) = check_position(receipt, Position(self.store.durable().get()))
+                && let Some(reply) = receipt.later_position.map(RegistrationReply::LaterPosition)
+                && let RegistrationVerdict::MissingPosition(seen) = reply.verdict(offered, current)
             {
-                return self.lifecycle.stop(reason);
+                return self.lifecycle.stop(missing_position(seen, current.position));
             }
             match registered.map(|receipt| receipt.identity) {
-                // This process reports only durable positions. So if its durable position has not advanced since the call, its own votes
-                // cannot have overtaken the registration: the cluster knows another generation or another copy of the data.
                 Err(CallError::Refused {
                     reason: ErrorReason::Outdated,
                     message,
-                }) if self.store.durable() == reached => {
+                }) if RegistrationReply::Outdated.verdict(offered, current)
+                    == RegistrationVerdict::Refused =>
+                {
                     return self.lifecycle.stop(StopReason::Outdated { message });
                 }
                 Ok(None) if self.identity.known().is_some() => {
@@ -277,6 +275,13 @@ impl Registrar {
                     tracing::debug!(participant = %self.options.name, %error, "registration check failed; retrying");
                 }
             }
+        }
+    }
+
+    fn durable_witness(&self) -> Witness {
+        Witness {
+            generation: self.generation,
+            position: Position(self.store.durable().get()),
         }
     }
 

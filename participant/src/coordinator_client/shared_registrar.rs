@@ -9,14 +9,15 @@ use tokio::time::{Instant, sleep};
 use unanimo_client::{CallError, Client};
 use unanimo_core::Generation;
 use unanimo_core::participant::Backoff;
+use unanimo_core::registration::{RegistrationPurpose, RegistrationReply, RegistrationVerdict};
 use unanimo_core::table::{Addresses, ClusterIdentity, RegistryEntry, Witness};
 use unanimo_proto::identity::IdentityHeader;
 use unanimo_proto::transport::Credentials;
-use unanimo_proto::{ErrorReason, RegisterMessage, RegistrationPurpose, RegistrationReceipt};
+use unanimo_proto::{ErrorReason, RegisterMessage, RegistrationReceipt};
 
 use super::registration::{
     CHECK_INTERVAL_FACTOR, INITIAL_BACKOFF, Refusals, WITHOUT_IDENTITY, called_by_other_cluster,
-    check_position, log_cluster_replacement, register_once,
+    log_cluster_replacement, missing_position, register_once,
 };
 use crate::backoff::Jitter;
 use crate::branch::SharedBranches;
@@ -196,7 +197,7 @@ impl SharedRegistrar {
             purpose,
         };
         match register_once(&self.client, self.credentials.as_ref(), &registering).await {
-            Ok(receipt) => self.handle_receipt(state.witness.generation, receipt).await,
+            Ok(receipt) => self.handle_receipt(witness, receipt).await,
             Err(error) => self.handle_refusal(witness, error, refusals).await,
         }
     }
@@ -223,22 +224,27 @@ impl SharedRegistrar {
         {}
     }
 
-    async fn handle_receipt(
-        &self,
-        generation: Generation,
-        receipt: RegistrationReceipt,
-    ) -> RegistrationOutcome {
-        if receipt.later_position.is_some() {
-            let reached = self.heartbeats.request().await.map(|state| state.witness);
-            let Some(reached) = reached.filter(|reached| reached.generation == generation) else {
+    async fn handle_receipt(&self, offered: Witness, receipt: RegistrationReceipt) -> RegistrationOutcome {
+        if let Some(reply) = receipt.later_position.map(RegistrationReply::LaterPosition) {
+            let Some(state) = self.heartbeats.request().await else {
                 return RegistrationOutcome::Failed;
             };
-            if let Err(reason) = check_position(&receipt, reached.position) {
-                self.lifecycle.stop(reason);
-                return RegistrationOutcome::Stopped;
+            match reply.verdict(offered, state.witness) {
+                RegistrationVerdict::Confirmed => {}
+                RegistrationVerdict::MissingPosition(seen) => {
+                    self.lifecycle
+                        .stop(missing_position(seen, state.witness.position));
+                    return RegistrationOutcome::Stopped;
+                }
+                RegistrationVerdict::Inconclusive
+                | RegistrationVerdict::Overtaken
+                | RegistrationVerdict::Refused => return RegistrationOutcome::Failed,
             }
         }
-        match self.handle_confirmation(generation, receipt.identity).await {
+        match self
+            .handle_confirmation(offered.generation, receipt.identity)
+            .await
+        {
             Some(()) => RegistrationOutcome::Registered,
             None => RegistrationOutcome::Stopped,
         }
@@ -277,11 +283,12 @@ impl SharedRegistrar {
             let Some(state) = self.heartbeats.request().await else {
                 return RegistrationOutcome::Failed;
             };
-            if state.is_confirmed && state.witness > refused {
+            let verdict = RegistrationReply::Outdated.verdict(refused, state.witness);
+            if state.is_confirmed && verdict == RegistrationVerdict::Overtaken {
                 return RegistrationOutcome::Overtaken;
             }
             // The cluster has refused the position at which the generation began. If the witness differs, another process has begun one.
-            if !state.is_confirmed && state.witness == refused {
+            if !state.is_confirmed && verdict == RegistrationVerdict::Refused {
                 let message = message.clone();
                 self.lifecycle.stop(StopReason::Outdated { message });
                 return RegistrationOutcome::Stopped;

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use thiserror::Error;
 use tonic::Status;
 use unanimo_core::access::SerialNumber;
+use unanimo_core::registration::RegistrationPurpose;
 use unanimo_core::table::{Addresses, ClusterIdentity, Registration, RegistryEntry, Witness};
 use unanimo_core::{Address, AddressError, ClusterId, Generation, ParticipantId, Position};
 
@@ -61,15 +62,6 @@ pub struct RegisterMessage {
     pub registration: RegistryEntry,
     /// Whether votes may overtake the call.
     pub purpose: RegistrationPurpose,
-}
-
-/// Why a participant registers.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum RegistrationPurpose {
-    /// The generation needs the cluster's confirmation.
-    Start,
-    /// The generation is confirmed. The participant checks [`RegistrationReceipt::later_position`].
-    Renewal,
 }
 
 /// A parsed `RegisterReply`.

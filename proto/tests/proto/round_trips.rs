@@ -6,6 +6,7 @@ use bytes::Bytes;
 use proptest::prelude::*;
 use prost::Message as _;
 use unanimo_core::access::SerialNumber;
+use unanimo_core::registration::RegistrationPurpose;
 use unanimo_core::table::{
     Addresses, AuditEntry, Binding, ClusterIdentity, Command, DecisionRecord, Horizon, KeySlot, Level,
     Proposal, RegistryEntry, Revocation, Setting, Witness,
@@ -25,7 +26,7 @@ use unanimo_proto::storage::{
 use unanimo_proto::{
     AbortMessage, CommitMessage, ErrorReason, Inquiry, InquiryAnswer, MalformedMessage, Outcome,
     ParticipantAnswer, ParticipantCall, ParticipantMessage, ParticipantReply, PrepareMessage, PrepareVote,
-    RegisterMessage, Registering, RegistrationPurpose, decode_members, encode_members, encode_names, v1,
+    RegisterMessage, Registering, decode_members, encode_members, encode_names, v1,
 };
 use unanimo_trace::TraceContext;
 

@@ -3,6 +3,7 @@
 use unanimo_core::coordinator::{
     self, AbortStep, CommitRequest, CommitStep, Freshness, KeyStep, OutcomeStep, bind_key, resolve_key,
 };
+use unanimo_core::registration::RegistrationReply;
 use unanimo_core::table::{Binding, Command, CommandResult, KeySlot};
 use unanimo_core::{ClientId, Decision, IdempotencyKey, Request, RequestHash, TransactionId};
 
@@ -124,7 +125,7 @@ impl World {
                     AbortStep::Decide(proposal) => RequestStep::Propose(Command::Decide(proposal)),
                 }
             }
-            CoordinatorRequest::Register(command) => RequestStep::Propose(command.clone()),
+            CoordinatorRequest::Register(command, _) => RequestStep::Propose(command.clone()),
         })
     }
 
@@ -148,9 +149,13 @@ impl World {
                 self.resume(node_index, *transaction, record);
                 Ok(RequestStep::decided(*transaction, decision))
             }
-            (CoordinatorRequest::Register(_), applied) => Ok(RequestStep::Answer(
-                CoordinatorReply::Registered(applied == CommandResult::Registered),
-            )),
+            (CoordinatorRequest::Register(Command::Register { registration, .. }, purpose), applied) => {
+                let reply = RegistrationReply::of(*purpose, registration, &applied);
+                Ok(RequestStep::Answer(CoordinatorReply::Registered(
+                    registration.witness,
+                    reply,
+                )))
+            }
             (_, _) => Err(RefusalReason::Expired),
         };
         self.proceed(node_index, caller, next);

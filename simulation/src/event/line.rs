@@ -51,6 +51,7 @@ impl fmt::Display for Line<'_> {
             },
             Event::Started { node, incarnation } => write!(f, "{node} starts, incarnation {incarnation}"),
             Event::Stopped { node, why } => write!(f, "{node} stops: {why}"),
+            Event::Outdated { node } => write!(f, "{node} stops: its data is an old copy"),
             Event::DiskReplaced { node, end, old } => {
                 let what = if *old { "an old copy" } else { "its newest disk" };
                 write!(f, "{node} gets {what}, journal @{end}")

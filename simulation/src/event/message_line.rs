@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use unanimo_core::registration::RegistrationReply;
 use unanimo_core::table::Witness;
 use unanimo_core::{BranchInput, Operation, RequestHash, TransactionId};
 
@@ -44,7 +45,7 @@ impl fmt::Display for MessageLine<'_> {
                 CoordinatorRequest::Outcome { transaction } => {
                     write!(f, "GetOutcome t{}", names.number(*transaction))
                 }
-                CoordinatorRequest::Register(command) => {
+                CoordinatorRequest::Register(command, _) => {
                     let command = Some(command);
                     write!(f, "{}", CommandLine { command, names })
                 }
@@ -61,8 +62,11 @@ impl fmt::Display for MessageLine<'_> {
                 }
                 CoordinatorReply::Begun(at) => write!(f, "Begun {at}"),
                 CoordinatorReply::Undecided => f.write_str("Undecided"),
-                CoordinatorReply::Registered(true) => f.write_str("Registered: confirmed"),
-                CoordinatorReply::Registered(false) => f.write_str("Registered: outdated"),
+                CoordinatorReply::Registered(_, reply) => match reply {
+                    RegistrationReply::Accepted => f.write_str("Registered: confirmed"),
+                    RegistrationReply::LaterPosition(seen) => write!(f, "Registered: overtaken by {seen}"),
+                    RegistrationReply::Outdated => f.write_str("Registered: outdated"),
+                },
                 CoordinatorReply::Inquired(answers) => {
                     f.write_str("Answered")?;
                     answers.iter().try_for_each(|(id, hash, answer)| match answer {

@@ -33,8 +33,8 @@ impl World {
                 CoordinatorReply::Inquired(answers) if self.participants[node_index].inquiry == call => {
                     self.handle_inquiry_answers(node_index, answers);
                 }
-                CoordinatorReply::Registered(is_newest) => {
-                    self.handle_registration_reply(node_index, is_newest)
+                CoordinatorReply::Registered(offered, reply) => {
+                    self.handle_registration_reply(node_index, offered, reply)
                 }
                 // Ignores refusals and stale replies, because timers retry registrations and inquiries.
                 _ => {}

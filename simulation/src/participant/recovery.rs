@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use unanimo_core::participant::{JournalState, Recovery};
+use unanimo_core::registration::{RegistrationReply, RegistrationVerdict};
 use unanimo_core::table::{Command, Witness};
 use unanimo_core::{BranchPhase, Position, Record, TransactionId};
 
@@ -166,41 +167,59 @@ impl World {
         }
     }
 
-    /// Registers, with retries until the cluster confirms it.
+    /// Registers, with retries until the cluster confirms it, and then renews the registration.
     pub(super) fn register(&mut self, node_index: usize) {
         let node = &self.participants[node_index];
-        if !node.is_registered || node.is_unlisted {
-            let command = Command::Register {
-                participant: self.ids[node_index].clone(),
-                registration: self.registration(node_index),
-            };
-            self.call_coordinator(node_index, CoordinatorRequest::Register(command));
-            let me = Node::Participant(node_index as u8);
-            self.wait(me, REGISTRATION_RETRY_MS * MS, Timer::Register);
+        let interval_ms = match node.is_registered && !node.is_unlisted {
+            false => REGISTRATION_RETRY_MS,
+            true if self.is_faulty && self.knobs.renewal_ms > 0 => self.knobs.renewal_ms,
+            true => return,
+        };
+        let command = Command::Register {
+            participant: self.ids[node_index].clone(),
+            registration: self.registration(node_index),
+        };
+        self.call_coordinator(node_index, CoordinatorRequest::Register(command, node.purpose()));
+        self.wait(
+            Node::Participant(node_index as u8),
+            interval_ms * MS,
+            Timer::Register,
+        );
+    }
+
+    pub(super) fn handle_registration_reply(
+        &mut self,
+        node_index: usize,
+        offered: Witness,
+        reply: RegistrationReply,
+    ) {
+        if let RegistrationReply::LaterPosition(_) = reply {
+            self.observer.sometimes(Sometimes::RenewalOvertaken);
+        }
+        match reply.verdict(offered, self.registration(node_index).witness) {
+            RegistrationVerdict::Confirmed => {
+                let node = &mut self.participants[node_index];
+                node.is_unlisted = false;
+                if !node.is_registered {
+                    let (generation, identity) = (offered.generation, None);
+                    self.write(node_index, Record::Registered { generation, identity }, true);
+                    self.crash_point(Node::Participant(node_index as u8));
+                }
+            }
+            // The timer retries with the current end of the journal.
+            RegistrationVerdict::Overtaken | RegistrationVerdict::Inconclusive => {}
+            RegistrationVerdict::Refused | RegistrationVerdict::MissingPosition(_) => {
+                self.stop_outdated(node_index)
+            }
         }
     }
 
-    pub(super) fn handle_registration_reply(&mut self, node_index: usize, is_newest: bool) {
-        let (me, node) = (
-            Node::Participant(node_index as u8),
-            &mut self.participants[node_index],
-        );
-        // After a refusal an unlisted process stays unlisted, so it registers again with the current end of its journal.
-        node.is_unlisted &= !is_newest;
-        if !node.is_serving || node.is_registered {
-            return;
-        }
-        if is_newest {
-            let (generation, identity) = (node.start.generation, None);
-            self.write(node_index, Record::Registered { generation, identity }, true);
-            self.crash_point(me);
-            return;
-        }
-        // The participant runs from an old copy of its data, and stops. An operator restores the newest disk.
-        let why = "its data is an old copy";
+    /// Stops a participant that runs from an old copy of its data. An operator restores the newest disk.
+    fn stop_outdated(&mut self, node_index: usize) {
+        let node = Node::Participant(node_index as u8);
         self.observer.sometimes(Sometimes::OldCopyRefused);
-        self.observer.record_event(&Event::Stopped { node: me, why });
-        self.crash(me, 100, 1000);
+        self.observer.record_event(&Event::Outdated { node });
+        self.crash(node, 100, 1000);
         if self.participants[node_index].disks.restore_newest() {
             self.report_disk_replaced(node_index, false);
         }

@@ -72,6 +72,7 @@ fn draw_knobs(seed: u64) -> Knobs {
         propose_timeout_ms: *rng.pick(&[300, 1_000, 5_000, 5_000]),
         shared_journal: u64::from(rng.permille(250)),
         lost_results: optional_rate(&mut rng, 500, 300),
+        renewal_ms: *rng.pick(&[0, 0, 300, 2_000]),
     }
 }
 

@@ -98,6 +98,8 @@ knobs! {
     shared_journal = 0;
     /// Of a thousand first calls: how many the application retries after a restart that lost the result.
     lost_results = 0;
+    /// Interval at which participants renew their registrations until the faults stop; 0 for never.
+    renewal_ms = 0;
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@ use unanimo_core::participant::{
     Backoff, INITIAL_INQUIRY_BACKOFF, InquirySchedule, JournalState, ReadOnlyBranches, RetentionIndex,
     Watermark,
 };
+use unanimo_core::registration::RegistrationPurpose;
 use unanimo_core::table::Witness;
 use unanimo_core::{Branch, Generation, Position, Record, RequestHash, TransactionId};
 
@@ -49,6 +50,14 @@ pub(crate) struct Participant {
 }
 
 impl Participant {
+    /// The purpose of its next registration.
+    pub(crate) const fn purpose(&self) -> RegistrationPurpose {
+        match self.is_registered || self.is_unlisted {
+            true => RegistrationPurpose::Renewal,
+            false => RegistrationPurpose::Start,
+        }
+    }
+
     pub(crate) fn new(knobs: &Knobs, disks: Disks) -> Self {
         let (inquiry_after, longest) = (knobs.inquiry_after_ms, knobs.inquiry_pause_ms);
         Self {

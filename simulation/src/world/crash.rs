@@ -1,6 +1,7 @@
 //! Power failures of nodes, at any step.
 
 use unanimo_core::Position;
+use unanimo_core::registration::RegistrationPurpose;
 use unanimo_core::table::{Addresses, RegistryEntry};
 
 use super::{Clock, ScheduledEvent, World};
@@ -109,7 +110,7 @@ impl World {
     pub(crate) fn registration(&self, index: usize) -> RegistryEntry {
         let (me, node) = (Node::Participant(index as u8), &self.participants[index]);
         let mut witness = node.start;
-        if node.is_unlisted {
+        if node.purpose() == RegistrationPurpose::Renewal {
             witness.position = Position(node.disks.used.journal.durable());
         }
         let addresses = match self.knobs.shared_journal {

@@ -1,18 +1,20 @@
 //! R11: no Commit relies on a vote from a generation older than the member's registered one. The cluster registers no participant that has
-//! lost a Prepared record on which a Commit relies.
+//! lost a Prepared record on which a Commit relies. A participant whose disk was never replaced does not stop as outdated.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use unanimo_core::table::{Command, CommandResult};
 use unanimo_core::{Decision, Generation, ParticipantId};
 
 use crate::event::Event;
 use crate::invariants::{History, Invariant, Verdict};
+use crate::node::Node;
 use crate::schedule::Time;
 
 #[derive(Debug, Default)]
 pub(crate) struct Identity {
     registered: BTreeMap<ParticipantId, Generation>,
+    replaced_disks: BTreeSet<Node>,
 }
 
 impl Invariant for Identity {
@@ -22,6 +24,13 @@ impl Invariant for Identity {
         match event {
             Event::Registered { at, .. } if history.has_lost_a_promise(*at) => {
                 Err("the participant's disk has lost a promise on which a Commit is based".to_owned())
+            }
+            Event::DiskReplaced { node, .. } => {
+                self.replaced_disks.insert(*node);
+                Ok(())
+            }
+            Event::Outdated { node } if !self.replaced_disks.contains(node) => {
+                Err("the only copy of the participant's data is taken for an old one".to_owned())
             }
             Event::Applied {
                 entry,

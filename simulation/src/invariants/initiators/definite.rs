@@ -147,7 +147,7 @@ impl DefiniteAnswers {
             CoordinatorRequest::Begin
             | CoordinatorRequest::Abort { .. }
             | CoordinatorRequest::Outcome { .. }
-            | CoordinatorRequest::Register(_)
+            | CoordinatorRequest::Register(..)
             | CoordinatorRequest::Inquire(_) => {
                 return;
             }

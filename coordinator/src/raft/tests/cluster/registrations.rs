@@ -3,8 +3,9 @@
 use std::pin::pin;
 
 use futures::poll;
+use unanimo_core::registration::RegistrationPurpose;
 use unanimo_core::table::{Addresses, RegistryEntry, Witness};
-use unanimo_proto::{RegisterMessage, RegistrationPurpose};
+use unanimo_proto::RegisterMessage;
 
 use super::upgrade::{start_at_first_level, start_driver_with, stop};
 use crate::config::LimitsConfig;

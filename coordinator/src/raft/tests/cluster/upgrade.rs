@@ -8,13 +8,14 @@ use std::time::Duration;
 use futures::poll;
 use openraft::{BasicNode, ChangeMembers};
 use tokio::time::{sleep, timeout};
+use unanimo_core::registration::RegistrationPurpose;
 use unanimo_core::table::{
     Addresses, ClusterIdentity, Command, Horizon, Level, RegistryEntry, Setting, Witness,
 };
 use unanimo_core::{AbortReason, Decision, Members, Timestamp, TransactionId};
 use unanimo_journal::SimulatedDisk;
+use unanimo_proto::RegisterMessage;
 use unanimo_proto::transport::{Clock as _, SystemClock, TcpConnector};
-use unanimo_proto::{RegisterMessage, RegistrationPurpose};
 use unanimo_table::MemoryTable;
 
 use super::node::DEADLINE;

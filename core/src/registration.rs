@@ -1,0 +1,114 @@
+//! The leader's reply to a `Register`, and what the participant may conclude from it (R11).
+//!
+//! The [decision table](crate::table) refuses any position below the highest that it has seen. Such a call either comes from an old copy of
+//! the data, or a vote has overtaken it; only the participant's journal shows which.
+
+use std::cmp::Ordering;
+
+use crate::Position;
+use crate::table::{CommandResult, RegistryEntry, Witness};
+
+/// Why a participant registers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RegistrationPurpose {
+    /// The generation needs the cluster's confirmation, so no vote can overtake the call.
+    Start,
+    /// The generation is confirmed.
+    Renewal,
+}
+
+/// The leader's reply to a registration.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RegistrationReply {
+    /// The table has the registration.
+    Accepted,
+    /// The table differs from a renewal only by this later position.
+    LaterPosition(Position),
+    /// The table has refused the registration.
+    Outdated,
+}
+
+/// What a reply proves about the participant's data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RegistrationVerdict {
+    /// The cluster has the generation and the addresses, and the journal has every position that the cluster has seen.
+    Confirmed,
+    /// The journal has advanced since the refused call, so a retry may succeed.
+    Overtaken,
+    /// A shared journal has changed its generation or reports a lower position, so the reply does not describe it.
+    Inconclusive,
+    /// The cluster has refused the current witness: it knows another generation or another copy of the data.
+    Refused,
+    /// The journal lacks this position of its own generation. The participant must not retry, because new records would hide the gap.
+    MissingPosition(Position),
+}
+
+impl RegistrationReply {
+    /// The reply for the table's result.
+    pub fn of(purpose: RegistrationPurpose, offered: &RegistryEntry, result: &CommandResult) -> Self {
+        match result {
+            CommandResult::Registered => Self::Accepted,
+            CommandResult::Outdated { known }
+                if purpose == RegistrationPurpose::Renewal
+                    && offered.addresses == known.addresses
+                    && offered.witness.generation == known.witness.generation
+                    && offered.witness.position < known.witness.position =>
+            {
+                Self::LaterPosition(known.witness.position)
+            }
+            _ => Self::Outdated,
+        }
+    }
+
+    /// `current` is the witness that the participant would offer next. It must be read after the reply has arrived.
+    pub fn verdict(self, offered: Witness, current: Witness) -> RegistrationVerdict {
+        match self {
+            Self::LaterPosition(_) if current.generation != offered.generation => {
+                RegistrationVerdict::Inconclusive
+            }
+            Self::LaterPosition(seen) if seen > current.position => {
+                RegistrationVerdict::MissingPosition(seen)
+            }
+            Self::Accepted | Self::LaterPosition(_) => RegistrationVerdict::Confirmed,
+            Self::Outdated => match current.cmp(&offered) {
+                Ordering::Greater => RegistrationVerdict::Overtaken,
+                // Votes carry only durable positions, so none can have overtaken the call.
+                Ordering::Equal => RegistrationVerdict::Refused,
+                Ordering::Less => RegistrationVerdict::Inconclusive,
+            },
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::RegistrationReply::{Accepted, LaterPosition, Outdated};
+    use super::RegistrationVerdict::{Confirmed, Inconclusive, MissingPosition, Overtaken, Refused};
+    use super::*;
+    use crate::Generation;
+
+    #[test]
+    fn a_verdict_depends_on_the_journal_after_the_reply() {
+        let witness = |generation, position| Witness {
+            generation: Generation(generation),
+            position: Position(position),
+        };
+        let (offered, seen) = (witness(2, 5), Position(7));
+        for (reply, current, expected) in [
+            (Accepted, offered, Confirmed),
+            (LaterPosition(seen), witness(2, 6), MissingPosition(seen)),
+            (LaterPosition(seen), witness(2, 7), Confirmed),
+            (LaterPosition(seen), witness(3, 6), Inconclusive),
+            (LaterPosition(seen), witness(3, 7), Inconclusive),
+            (Outdated, witness(2, 4), Inconclusive),
+            (Outdated, offered, Refused),
+            (Outdated, witness(2, 6), Overtaken),
+        ] {
+            assert_eq!(
+                reply.verdict(offered, current),
+                expected,
+                "{reply:?} at {current:?}"
+            );
+        }
+    }
+}
