@@ -19,6 +19,9 @@ use crate::retry_failure::RetryFailure;
 /// Upper limit for timeouts, so that adding one to an instant cannot overflow.
 pub(crate) const MAX_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
 
+/// Lower limit for the initial backoff, because a backoff of zero would never grow.
+const MIN_BACKOFF: Duration = Duration::from_millis(1);
+
 /// With only one address, a call ends after this many consecutive TLS or certificate failures. One failure is not conclusive, because
 /// several nodes may be behind the address.
 const REFUSALS_AT_ONE_ADDRESS: usize = 3;
@@ -65,15 +68,13 @@ impl Attempts {
             let until = state.attempt_deadline();
             let answered = match node.connection() {
                 Ok(connection) => {
-                    let cancellation = CancellationGuard::new(&self.nodes, index);
+                    let cancellation = CancellationGuard::new(&self.nodes, index, &connection);
                     let answered = attempt(Arc::clone(&connection), until).await;
                     std::mem::forget(cancellation);
-                    // With one address, failover needs a new connection, which a load balancer or DNS may route to another node.
-                    if self.nodes.count() == 1
-                        && let Err(error) = &answered
+                    if let Err(error) = &answered
                         && suggests_another_node(error, until)
                     {
-                        node.replace(connection);
+                        self.nodes.reconnect_single_address(&connection);
                     }
                     answered
                 }
@@ -123,7 +124,7 @@ impl<'a> RetryState<'a> {
             options: &attempts.options,
             started,
             deadline: started + timeout.min(MAX_TIMEOUT),
-            backoff: attempts.options.first_pause,
+            backoff: attempts.options.first_pause.max(MIN_BACKOFF),
             may_have_started: false,
             tls_failed: BTreeSet::new(),
             tls_failures: 0,

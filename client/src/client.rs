@@ -126,8 +126,9 @@ impl Client {
         &self.options.cluster
     }
 
-    /// A new transaction id, from the local clock and random bits. For five seconds, only this process may submit the id. Otherwise
-    /// [`submit`](Self::submit), which assumes a first call, may return a definite error although another process's call has committed.
+    /// A new transaction id, from the local clock and random bits. A [`submit`](Self::submit) within five seconds assumes that it is the
+    /// only call with this id. If another call submits the id before that one has returned, the transaction may commit
+    /// despite a definite error.
     pub fn new_transaction(&self) -> TransactionId {
         NEW_IDS.make()
     }

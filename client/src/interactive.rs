@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, ready};
 use http::{HeaderMap, HeaderValue};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 use tonic::Status;
 use tower::{Layer, Service};
 use unanimo_core::{
@@ -41,8 +41,8 @@ const ABORT_TIMEOUT: Duration = Duration::from_secs(5);
 pub struct InteractiveTransaction {
     client: Client,
     shared: Arc<SharedTransaction>,
-    /// Commit or abort has been sent, so the drop must not abort.
-    sent: bool,
+    /// How long after the drop the transaction is aborted. None if it needs no abort.
+    abort_delay: Option<Duration>,
 }
 
 struct SharedTransaction {
@@ -105,7 +105,7 @@ impl InteractiveTransaction {
         Self {
             client,
             shared: Arc::new(shared),
-            sent: false,
+            abort_delay: Some(Duration::ZERO),
         }
     }
 
@@ -148,6 +148,9 @@ impl InteractiveTransaction {
     /// Commits the work of all participants atomically. Retries until a coordinator returns the outcome, which is final, or
     /// `timeout` has passed.
     ///
+    /// If this future is dropped, the outcome is unknown. If the transaction is still undecided `timeout` later, it is aborted in the
+    /// background.
+    ///
     /// # Errors
     ///
     /// [`CommitError`]. All but [`CommitError::Unknown`] and [`CommitError::Expired`] are definite: nothing was or will be
@@ -171,13 +174,14 @@ impl InteractiveTransaction {
             }
             progress.branches.keys().cloned().collect()
         };
-        // From here on the transaction may commit, even if this future is dropped.
-        self.sent = true;
+        // An immediate abort would race with a commit that a coordinator has received. After the deadline none is needed.
+        let remaining = self.shared.ends.saturating_duration_since(Instant::now());
+        self.abort_delay = (timeout < remaining).then_some(timeout);
         let committed = self
             .client
             .commit_after(EarlierCall::Join, transaction, &participants, timeout)
             .await;
-        self.sent = !matches!(committed, Err(CommitError::Refused { .. }));
+        self.abort_delay = matches!(committed, Err(CommitError::Refused { .. })).then_some(Duration::ZERO);
         committed
     }
 
@@ -194,7 +198,7 @@ impl InteractiveTransaction {
             .client
             .abort(self.transaction(), &participants, timeout)
             .await;
-        self.sent = true;
+        self.abort_delay = None;
         aborted
     }
 }
@@ -205,14 +209,15 @@ impl Drop for InteractiveTransaction {
         progress.ended = true;
         let participants: Members = progress.branches.keys().cloned().collect();
         drop(progress);
-        if self.sent || participants.is_empty() {
+        let Some(delay) = self.abort_delay.filter(|_| !participants.is_empty()) else {
             return;
-        }
+        };
         let Ok(runtime) = tokio::runtime::Handle::try_current() else {
             return;
         };
         let (client, transaction) = (self.client.clone(), self.transaction());
         runtime.spawn(async move {
+            sleep(delay).await;
             if let Err(error) = client.abort(transaction, &participants, ABORT_TIMEOUT).await {
                 tracing::warn!(%transaction, %error, "cannot abort a dropped transaction; participants release its work at the deadline");
             }

@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use unanimo_core::TransactionId;
+use unanimo_core::{Timestamp, TransactionId};
 use unanimo_proto::transport::{Clock as _, SystemClock};
 
 /// Maximum number of tracked ids. An evicted id counts as already submitted.
@@ -15,6 +15,9 @@ const CAPACITY: usize = 1024;
 
 /// How long an id counts as new; after that, another process may have submitted it. Much shorter than any retention window.
 const NEW_ID_TTL: Duration = Duration::from_secs(5);
+
+/// How far an id may be ahead of the clock, so that ids keep their order through a small correction.
+const MAX_LEAD: Duration = Duration::from_secs(1);
 
 /// Shared by all clients of the process, because one client may make an id and another submit it.
 pub(crate) static NEW_IDS: NewIds = NewIds(Mutex::new(VecDeque::new()));
@@ -48,8 +51,16 @@ impl NewIds {
 /// An id from the local clock and random bits.
 pub(crate) fn new_id() -> TransactionId {
     match TransactionId::from_u128(uuid::Uuid::now_v7().as_u128()) {
-        Ok(id) => id,
+        Ok(id) => limit_lead(id, SystemClock.now()),
         Err(error) => unreachable!("the UUID has version 7: {error}"),
+    }
+}
+
+/// `uuid` never lowers its timestamps. After the correction of a clock that was ahead, the cluster would refuse every id as premature.
+fn limit_lead(id: TransactionId, now: Timestamp) -> TransactionId {
+    match id.timestamp().since(now) > MAX_LEAD {
+        true => TransactionId::new(now, id.as_u128()),
+        false => id,
     }
 }
 
@@ -64,6 +75,16 @@ pub(crate) fn wrong_clock(message: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn ids_follow_a_clock_that_is_set_back_and_stay_distinct() {
+        let (first, second) = (new_id(), new_id());
+        let set_back = |ms| Timestamp::from_unix_ms(first.timestamp().unix_ms() - ms);
+        assert_eq!(limit_lead(first, set_back(1_000)), first);
+        let now = set_back(86_400_000);
+        assert_eq!(limit_lead(first, now).timestamp(), now);
+        assert_ne!(limit_lead(first, now), limit_lead(second, now));
+    }
 
     #[test]
     fn only_a_local_id_is_new_until_taken_or_evicted() {

@@ -165,11 +165,14 @@ impl Node {
     /// accepts connections and closes them. A call on such a connection would have an unknown outcome, whereas the old node's refusals are
     /// definite.
     pub(crate) fn replace(self: &Arc<Self>, old: Arc<Connection>) {
-        let Some(connector) = &self.connector else {
+        // A cancelled call may be dropped outside of its runtime.
+        let (Some(connector), Ok(runtime)) = (&self.connector, Handle::try_current()) else {
             return;
         };
         let connections = self.connections.lock().unwrap_or_else(PoisonError::into_inner);
-        let is_current = connections.iter().any(|(_, known)| Arc::ptr_eq(known, &old));
+        let is_current = connections
+            .iter()
+            .any(|(owner, known)| owner.id == runtime.id() && Arc::ptr_eq(known, &old));
         drop(connections);
         if !is_current || !old.claim_replacement() {
             return;
@@ -178,7 +181,7 @@ impl Node {
             return;
         };
         let node = Arc::clone(self);
-        tokio::spawn(async move {
+        runtime.spawn(async move {
             // Every role may call the health service, and the call starts nothing.
             let mut health = HealthClient::new(channel.clone());
             let checked = timeout(REPLACEMENT_TIMEOUT, health.check(HealthCheckRequest::default())).await;

@@ -12,7 +12,7 @@ use unanimo_proto::identity::IdentityHeader;
 use unanimo_proto::transport::{BadAddress, Connector};
 
 use crate::ClientError;
-use crate::node::Node;
+use crate::node::{Connection, Node};
 use crate::preference::Preference;
 
 /// A call that is cancelled sooner than this causes no failover: its node may be healthy.
@@ -36,20 +36,22 @@ pub(crate) struct Nodes {
     answers: Arc<AtomicU64>,
 }
 
-/// Drop guard: fails over to the next address if an attempt is cancelled while the client gets no answers. Otherwise a caller whose own
+/// Drop guard: fails over to another node if an attempt is cancelled while the client gets no answers. Otherwise a caller whose own
 /// timeout is shorter than the ping timeout would keep calling a frozen node.
 pub(crate) struct CancellationGuard<'a> {
     nodes: &'a Nodes,
     index: usize,
+    connection: &'a Arc<Connection>,
     started: Instant,
     answers: u64,
 }
 
 impl<'a> CancellationGuard<'a> {
-    pub(crate) fn new(nodes: &'a Nodes, index: usize) -> Self {
+    pub(crate) fn new(nodes: &'a Nodes, index: usize, connection: &'a Arc<Connection>) -> Self {
         Self {
             nodes,
             index,
+            connection,
             started: Instant::now(),
             answers: nodes.answers.load(Ordering::Relaxed),
         }
@@ -62,6 +64,7 @@ impl Drop for CancellationGuard<'_> {
             && self.nodes.answers.load(Ordering::Relaxed) == self.answers
         {
             self.nodes.avoid(self.index);
+            self.nodes.reconnect_single_address(self.connection);
         }
     }
 }
@@ -118,6 +121,13 @@ impl Nodes {
     /// Fails over to the next node, unless another call has done so.
     pub(crate) fn avoid(&self, index: usize) {
         self.preference.avoid(index);
+    }
+
+    /// With one address, failover needs a new connection, which a load balancer or DNS may route to another node.
+    pub(crate) fn reconnect_single_address(&self, connection: &Arc<Connection>) {
+        if let [node] = &*self.nodes {
+            node.replace(Arc::clone(connection));
+        }
     }
 
     /// Fails over from a node after a TLS or certificate failure. Returns whether this is the first such failure since the node's last

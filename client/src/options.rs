@@ -15,7 +15,7 @@ pub struct ClientOptions {
     /// transaction: both attempts get its outcome. The default of 3 s is longer than an election, so that slow answers rarely cause
     /// retries.
     pub attempt_timeout: Duration,
-    /// Initial backoff after a failed attempt. It doubles with each further failure.
+    /// Initial backoff after a failed attempt, at least 1 ms. It doubles with each further failure.
     pub first_pause: Duration,
     /// Maximum backoff. Short, because a new leader is elected within about a second.
     pub longest_pause: Duration,

@@ -749,6 +749,50 @@ async fn a_forgotten_interactive_transaction_may_have_committed() {
 }
 
 #[tokio::test]
+async fn a_cancelled_commit_is_aborted_after_its_timeout() {
+    let (coordinator, address) = ScriptedCoordinator::start([]).await;
+    let (client, mut aborts, begun) = (
+        client(&[&address]),
+        coordinator.aborts.subscribe(),
+        Instant::now(),
+    );
+    // Repeats, because a stall can make the only abort call time out.
+    for _ in 0..3 {
+        assert!(
+            begin_joined(&client)
+                .await
+                .commit(SHORT_TIMEOUT)
+                .now_or_never()
+                .is_none()
+        );
+        if tokio::time::timeout(TIMEOUT / 3, aborts.changed()).await.is_ok() {
+            return assert!(begun.elapsed() >= SHORT_TIMEOUT);
+        }
+    }
+    panic!("no abort");
+}
+
+#[tokio::test]
+async fn an_initial_backoff_of_zero_grows() {
+    let failures = std::iter::repeat_with(|| Answer::Fail(Status::unavailable("down"))).take(10);
+    let (_coordinator, address) =
+        ScriptedCoordinator::start(failures.chain([Answer::Decide(Decision::Commit)])).await;
+    let mut options = ClientOptions::new("test".parse().unwrap(), [address]);
+    (
+        options.first_pause,
+        options.longest_pause,
+        options.attempt_timeout,
+    ) = (Duration::ZERO, TIMEOUT, TIMEOUT);
+    let (client, begun) = (
+        Client::new(options, &TcpConnector::default()).unwrap(),
+        Instant::now(),
+    );
+    assert_eq!(submit(&client, TIMEOUT).await.1.unwrap(), Decision::Commit);
+    // 1 + 2 + ... + 512 ms.
+    assert!(begun.elapsed() >= Duration::from_secs(1));
+}
+
+#[tokio::test]
 async fn a_premature_id_is_retried_until_the_timeout() {
     let premature = || Answer::Fail(refusal(ErrorReason::Premature, "a day ahead"));
     // A retry may succeed: time passes, and another leader's clock may differ.
@@ -1091,6 +1135,21 @@ async fn a_client_behind_a_load_balancer_leaves_a_node_whose_calls_time_out() {
     let (_leader, later) = ScriptedCoordinator::start(commits).await;
     let (client, _) = balanced_client(&first, Some(&later), SHORT_TIMEOUT).await;
     assert_eq!(submit(&client, TIMEOUT).await.1.unwrap(), Decision::Commit);
+}
+
+#[tokio::test]
+async fn a_client_behind_a_load_balancer_leaves_a_node_whose_calls_are_cancelled() {
+    let (_silent, first) = ScriptedCoordinator::start([]).await;
+    let commits = std::iter::repeat_with(|| Answer::Decide(Decision::Commit)).take(MANY);
+    let (_leader, later) = ScriptedCoordinator::start(commits).await;
+    let (client, _) = balanced_client(&first, Some(&later), TIMEOUT).await;
+    let deadline = Instant::now() + TIMEOUT;
+    loop {
+        match tokio::time::timeout(SHORT_TIMEOUT, submit(&client, TIMEOUT)).await {
+            Ok((_, submitted)) => return assert_eq!(submitted.unwrap(), Decision::Commit),
+            Err(_) => assert!(Instant::now() < deadline, "no failover"),
+        }
+    }
 }
 
 #[tokio::test]
