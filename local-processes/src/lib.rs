@@ -14,6 +14,7 @@
 mod arguments;
 mod certificates;
 mod child;
+mod child_test;
 mod error;
 mod event_log;
 mod node_config;
@@ -26,6 +27,7 @@ mod servers;
 pub use arguments::{coordinator_arguments, participant_arguments};
 pub use certificates::{Certificates, CertificatesError};
 pub use child::{Program, StartOptions};
+pub use child_test::rerun_test;
 pub use error::{ProcessError, ServerError};
 pub use event_log::EventLog;
 pub use node_config::NodeConfig;

@@ -14,7 +14,6 @@ use crate::ResourceError;
 /// Watches the logins of one pool.
 #[derive(Debug, Default)]
 pub struct LoginWatch {
-    /// Whether the latest login that has ended was unsuccessful.
     has_failed: AtomicBool,
 }
 
@@ -31,34 +30,42 @@ impl Drop for LoginGuard<'_> {
 }
 
 impl LoginWatch {
-    /// Runs a login, and records its result.
+    /// Runs a login, and records its result. Logs the first of consecutive failures, because open connections may hide them from callers.
     ///
     /// # Errors
     ///
     /// The error of the login.
-    pub async fn record<C, E>(&self, login: impl Future<Output = Result<C, E>>) -> Result<C, E> {
+    pub async fn record<C, E: Error>(&self, login: impl Future<Output = Result<C, E>>) -> Result<C, E> {
         let mut guard = LoginGuard {
             watch: self,
             has_failed: true,
         };
-        let connection = login.await?;
+        let connection = login.await.inspect_err(|error| {
+            if !self.has_failed() {
+                tracing::warn!(error = error_chain(error), "cannot open a database connection");
+            }
+        })?;
         guard.has_failed = false;
         drop(guard);
         Ok(connection)
     }
 
-    /// Probes with `login` if the pool has no connection, and its latest login has failed. The pool and each connection in use must
-    /// own one handle of `idle`.
+    /// Whether the latest login that has ended was unsuccessful.
+    pub fn has_failed(&self) -> bool {
+        self.has_failed.load(Ordering::Relaxed)
+    }
+
+    /// Probes with `login` if the pool has no connection, and its latest login has failed.
     ///
     /// # Errors
     ///
     /// The error of the probe: the pool is locked out.
-    pub async fn check<I, C, E>(
+    pub async fn check<I, C, E: Error>(
         &self,
         idle: &Arc<IdleConnections<I>>,
         login: impl Future<Output = Result<C, E>>,
     ) -> Result<(), E> {
-        if self.has_failed.load(Ordering::Relaxed) && Arc::strong_count(idle) == 1 && idle.is_empty() {
+        if self.has_failed() && idle.is_pool_empty() {
             self.record(login).await?;
         }
         Ok(())
@@ -88,6 +95,7 @@ pub async fn admit_heartbeat(
 
 #[cfg(test)]
 mod tests {
+    use std::fmt;
     use std::future::{pending, ready};
 
     use futures::FutureExt as _;
@@ -97,14 +105,14 @@ mod tests {
     #[tokio::test]
     async fn a_login_counts_as_failed_once_it_is_cancelled() {
         let (watch, idle) = (LoginWatch::default(), Arc::<IdleConnections<()>>::default());
-        let check = |probe: Result<(), ()>| watch.check(&idle, ready(probe));
-        let mut slow = Box::pin(watch.record(pending::<Result<(), ()>>()));
+        let check = |probe: fmt::Result| watch.check(&idle, ready(probe));
+        let mut slow = Box::pin(watch.record(pending::<fmt::Result>()));
         assert_eq!(slow.as_mut().now_or_never(), None);
-        assert_eq!(check(Err(())).await, Ok(()));
+        assert_eq!(check(Err(fmt::Error)).await, Ok(()));
         drop(slow);
-        assert_eq!(check(Err(())).await, Err(()));
+        assert_eq!(check(Err(fmt::Error)).await, Err(fmt::Error));
         // A successful probe is the last one.
         assert_eq!(check(Ok(())).await, Ok(()));
-        assert_eq!(check(Err(())).await, Ok(()));
+        assert_eq!(check(Err(fmt::Error)).await, Ok(()));
     }
 }

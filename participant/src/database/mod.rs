@@ -11,6 +11,7 @@ mod idle_connections;
 mod lockout;
 mod promise_checks;
 mod sweep;
+mod trust_cache;
 mod wrong_setting;
 
 pub use call_batcher::CallBatcher;
@@ -24,6 +25,7 @@ pub use idle_connections::IdleConnections;
 pub use lockout::{LoginWatch, admit_heartbeat};
 pub use promise_checks::{count_lost, count_reappeared};
 pub use sweep::{abort_interrupted, sweep};
+pub use trust_cache::TrustCache;
 pub use wrong_setting::{WrongSetting, join_settings};
 
 pub use crate::resource_manager::{panic_text, queue_deadline};

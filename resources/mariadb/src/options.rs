@@ -14,7 +14,8 @@ pub struct MariaDbOptions {
     /// A server on another machine needs a certificate for its host name, unless the string has `?require_ssl=false` (plain text),
     /// `?verify_identity=false` (any name; needs `issuers`; not for proxies that route by SNI) or `?verify_ca=false` (any issuer).
     pub url: String,
-    /// A PEM file with the trusted CA certificates, read for each new connection. Default: the operating system's trust store.
+    /// A PEM file with the trusted CA certificates, read for each new connection. Default: the operating system's trust store, whose
+    /// changes apply within seconds.
     pub issuers: Option<PathBuf>,
     /// The participant's cluster. Stored rows name the cluster and the participant, so several participants may share a database.
     pub cluster: ClusterId,

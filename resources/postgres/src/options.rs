@@ -50,7 +50,8 @@ pub struct PostgresOptions {
     /// in the connection string may change, because only the role that has prepared a transaction, or a superuser, can end it. Each
     /// user also needs `pg_signal_backend`, to end the sessions that its predecessor has left. Default none.
     pub role: Option<String>,
-    /// A file with the password, read for each new connection, so that password rotation needs no restart. Default none.
+    /// A file with the password, read for each new connection, so that password rotation needs no restart. A change of the user
+    /// needs one. Default none.
     pub password_file: Option<PathBuf>,
     /// Interval between sweeps for interrupted calls, lost promises and expired holds. Default 10 s.
     pub sweep_pause: Duration,

@@ -138,7 +138,7 @@ impl Database {
         Instant::now() + self.operation_timeout
     }
 
-    /// Whether all connections for operations are in use.
+    /// Whether the pool for operations [is exhausted](Pool::is_exhausted).
     pub(crate) fn is_exhausted(&self) -> bool {
         self.operations.is_exhausted()
     }

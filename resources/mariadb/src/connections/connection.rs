@@ -11,8 +11,9 @@ use mysql_async::{Conn, Opts, OptsBuilder, SslOpts};
 use thiserror::Error;
 use tokio::time::timeout;
 use unanimo_core::{error_chain, normalize_pem, trim_secret};
-use unanimo_participant::database::panic_text;
+use unanimo_participant::database::{TrustCache, panic_text};
 
+use super::tls::with_system_roots;
 use crate::names::{LOCKS, Names};
 
 /// Timeout of a connection attempt. The operating system's default is several minutes.
@@ -58,6 +59,8 @@ pub(crate) struct Target {
     opts: Opts,
     /// The file with the trusted issuers. Read for each connection, so that certificate rotation needs no restart.
     issuers: Option<PathBuf>,
+    /// The TLS settings, if they use the system trust store.
+    system_trust: Option<TrustCache<SslOpts>>,
     /// Read for each connection, so that a changed password needs no restart.
     password_file: Option<PathBuf>,
 }
@@ -69,6 +72,9 @@ impl Target {
         issuers: Option<PathBuf>,
         password_file: Option<PathBuf>,
     ) -> Self {
+        let system_trust = tls
+            .clone()
+            .filter(|tls| issuers.is_none() && !tls.accept_invalid_certs());
         // Without a cache the driver would leave each prepared statement open at the server.
         let cached_statements = opts.stmt_cache_size().max(CACHED_STATEMENTS);
         // The builder keeps the URL's brackets around an IPv6 address, and would resolve it as a name.
@@ -83,6 +89,7 @@ impl Target {
         Self {
             opts: opts.into(),
             issuers,
+            system_trust: system_trust.map(TrustCache::new),
             password_file,
         }
     }
@@ -101,6 +108,9 @@ impl Target {
             let content = tokio::fs::read(file).await.map_err(mysql_async::Error::from)?;
             let tls = tls.clone().with_root_certs(vec![normalize_pem(&content).into()]);
             opts = opts.ssl_opts(Some(tls));
+        }
+        if let (Some(cache), Some(tls)) = (&self.system_trust, self.opts.ssl_opts().cloned()) {
+            opts = opts.ssl_opts(Some(cache.get(|| with_system_roots(tls)).await));
         }
         let connecting = async {
             let mut connection = open(opts).await?;

@@ -14,6 +14,7 @@ use unanimo_participant::database::{IdleConnections, LoginWatch};
 
 use super::checked::CheckedConnection;
 use super::connection::{ConnectionError, Target};
+use super::failure::is_connection_limit;
 use crate::names::Names;
 
 /// A connection that was idle for less than this is assumed to be open, without a check. Servers keep idle connections for at least a
@@ -82,16 +83,24 @@ impl Pool {
             Some(idle)
         };
         let idle = self.idle.take(probe_timeout, |_| false, probe).await;
-        let is_new = idle.is_none();
-        let has_begun = idle
-            .as_ref()
-            .is_some_and(|(idle, time)| idle.has_begun && *time < MAX_UNCHECKED_IDLE);
-        let connection = match idle {
-            Some((idle, _)) => idle.connection,
-            None => {
-                // Boxed, because the future of a login is large, and every statement would copy it.
-                Box::pin(self.logins.record(self.connect())).await?
-            }
+        let (connection, is_new, has_begun) = match idle {
+            Some((idle, time)) => (
+                idle.connection,
+                false,
+                idle.has_begun && time < MAX_UNCHECKED_IDLE,
+            ),
+            // Boxed, because the future of a login is large, and every statement would copy it.
+            None => match Box::pin(self.logins.record(self.connect())).await {
+                Ok(connection) => (connection, true, false),
+                // The caller may free the server's connections by closing idle ones of other pools.
+                Err(ConnectionError::Server(error)) if is_connection_limit(&error) => {
+                    return Err(error.into());
+                }
+                Err(error) => {
+                    let released = self.idle.take_released(probe_timeout, |_| false).await;
+                    (released.ok_or(error)?.connection, false, false)
+                }
+            },
         };
         Ok(Lease {
             id: connection.id(),
@@ -118,9 +127,9 @@ impl Pool {
         self.idle.clear();
     }
 
-    /// Whether all connections are in use.
+    /// Whether only the pool's size keeps it from opening another connection. After a failed login, closing a connection would not help.
     pub(crate) fn is_exhausted(&self) -> bool {
-        self.permits.available_permits() == 0
+        self.permits.available_permits() == 0 && !self.logins.has_failed()
     }
 }
 

@@ -70,12 +70,7 @@ pub(crate) fn tls(opts: &Opts, url: &str, issuers: Option<&Path>) -> Result<Opti
         // The driver needs some CA certificates even if it checks none; its built-in ones suffice.
         None if chosen.accept_invalid_certs() => return Ok(Some(chosen.with_disable_built_in_roots(false))),
         None if is_any_name => return Err(TlsError::AnyPublicCertificate),
-        None => chosen.with_root_certs(
-            system_roots()?
-                .into_iter()
-                .map(|one| one.to_vec().into())
-                .collect(),
-        ),
+        None => with_system_roots(chosen)?,
     };
     Ok(Some(chosen.with_disable_built_in_roots(true)))
 }
@@ -109,7 +104,8 @@ fn check(file: &Path) -> Result<(), TlsError> {
     }
 }
 
-fn system_roots() -> Result<Vec<CertificateDer<'static>>, TlsError> {
+/// Replaces the trusted issuers by those of the system trust store.
+pub(super) fn with_system_roots(tls: SslOpts) -> Result<SslOpts, TlsError> {
     let found = rustls_native_certs::load_native_certs();
     // System stores often have a few certificates that rustls cannot parse. The driver would refuse the whole list because of them.
     let is_parsable = |one: &CertificateDer<'static>| RootCertStore::empty().add(one.clone()).is_ok();
@@ -121,7 +117,7 @@ fn system_roots() -> Result<Vec<CertificateDer<'static>>, TlsError> {
             .map_or("none found".to_owned(), ToString::to_string);
         return Err(TlsError::NoSystemIssuers { reason });
     }
-    Ok(certificates)
+    Ok(tls.with_root_certs(certificates.iter().map(|one| one.to_vec().into()).collect()))
 }
 
 #[cfg(test)]

@@ -1,14 +1,14 @@
-//! A process that keeps its heartbeat connection, and cannot log in again.
+//! A process that keeps some of its connections, and cannot log in again.
 
 use mysql_async::prelude::Queryable as _;
 use tokio::time::timeout;
 use unanimo_client::Decision;
-use unanimo_participant::ResourceManager as _;
+use unanimo_participant::{Preparation, ResourceManager as _};
 
 use crate::cluster::Shop;
 use crate::processes::{Process, submit};
 use crate::reserving_processes::ReservingProcess;
-use crate::support::{TIMEOUT, World, take_lamp, transaction};
+use crate::support::{Script, TIMEOUT, World, abort, commit, take_lamp, transaction, yes};
 
 const ADDRESS: &str = "127.0.0.1:1";
 const PEER: &str = "127.0.0.1:2";
@@ -84,4 +84,40 @@ async fn heartbeats_are_suspended_only_with_a_live_peer() {
     assert!(error.contains("account is locked"), "{error}");
     world.run("alter user empty_pool account unlock").await;
     process.send_heartbeat(ADDRESS).await;
+}
+
+#[tokio::test]
+async fn after_a_refused_login_an_operation_takes_a_released_connection() {
+    let world = World::new("released").await;
+    let mut options = world.options();
+    options.url = add_user(&world).await;
+    let manager = world.xa_with(options).await;
+    let open = |number| manager.prepare(transaction(number), Script::new(&["do 0"]).bytes());
+    open(0).await.unwrap();
+    world.run("alter user released account lock").await;
+    // Repeats, because a stall can delay the release beyond the wait.
+    for number in (0..40).step_by(2) {
+        if let (Ok(opened), ()) = tokio::join!(biased; open(number + 1), abort(&manager, number, None)) {
+            return assert!(matches!(opened, Preparation::Yes { .. }), "{opened:?}");
+        }
+        open(number + 2).await.unwrap();
+    }
+    panic!("each operation failed with its login");
+}
+
+#[tokio::test]
+async fn a_promise_keeps_its_connection_while_logins_fail() {
+    let world = World::new("irreplaceable").await;
+    let mut options = world.options();
+    (options.url, options.connections) = (add_user(&world).await, 2);
+    let manager = world.xa_with(options).await;
+    let redo = yes(&manager, 1, take_lamp()).await;
+    world.run("alter user irreplaceable account lock").await;
+    let refused = async |number| assert!(manager.prepare(transaction(number), take_lamp()).await.is_err());
+    refused(2).await;
+    // The first login occupies the pool's last slot.
+    tokio::join!(refused(3), refused(4));
+    commit(&manager, 1, redo).await;
+    commit(&manager, 5, yes(&manager, 5, take_lamp()).await).await;
+    assert_eq!(world.lamps().await.0, 18);
 }

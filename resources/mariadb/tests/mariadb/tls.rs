@@ -1,12 +1,34 @@
 //! TLS, with a separate server that has a certificate.
 
-use local_processes::make_certificates;
+use std::env::var;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use local_processes::{make_certificates, rerun_test};
+use tokio::time::{Instant, interval};
 use unanimo_mariadb::{Connector, MariaDb};
 
-use crate::support::{World, connect_with_retry, start_server};
+use crate::support::{TIMEOUT, World, connect_with_retry, start_server};
+
+/// The variable that passes the server to a child process with its own system trust store.
+const SERVER_URL: &str = "TLS_SERVER_URL";
+
+async fn connect_after_trust_store_change(url: &str) {
+    let connector = Connector::new(url, None, None).unwrap();
+    assert!(connector.connect().await.is_err());
+    let store = PathBuf::from(var("SSL_CERT_FILE").unwrap());
+    std::fs::copy(store.with_file_name("root.crt"), &store).unwrap();
+    let (mut retries, deadline) = (interval(Duration::from_millis(200)), Instant::now() + TIMEOUT);
+    while let Err(error) = connector.connect().await {
+        assert!(retries.tick().await < deadline, "{error}");
+    }
+}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_server_certificate_is_verified() {
+    if let Ok(url) = var(SERVER_URL) {
+        return connect_after_trust_store_change(&url).await;
+    }
     let folder = tempfile::tempdir().unwrap();
     make_certificates(folder.path()).unwrap();
     let file = |name: &str| folder.path().join(name);
@@ -78,4 +100,9 @@ async fn the_server_certificate_is_verified() {
     assert!(error.contains("invalid peer certificate"), "{error}");
     replace("root.crt");
     connect_with_retry(|| async { Ok(connector.connect().await?) }).await;
+
+    // Nor does a changed system trust store.
+    replace("untrusted/ca.crt");
+    let variables = [("SSL_CERT_FILE", changed.to_str().unwrap()), (SERVER_URL, &url)];
+    rerun_test("the_server_certificate_is_verified", &variables).unwrap();
 }

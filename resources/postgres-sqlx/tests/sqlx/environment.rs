@@ -1,8 +1,8 @@
 //! Environment variables that sqlx reads, and the library's own connections do not.
 
-use std::env::{current_exe, var};
-use std::process::Command;
+use std::env::var;
 
+use local_processes::rerun_test;
 use unanimo_postgres::Driver as _;
 
 use crate::adapter::Sqlx;
@@ -24,14 +24,7 @@ async fn a_search_path_in_pgoptions_is_refused() {
         assert!(error.to_string().contains("PGOPTIONS"), "{error}");
         return;
     }
-    // Runs this test again in a child process, because the variable would affect the other tests.
     for options in spellings {
-        let mut child = Command::new(current_exe().unwrap());
-        let output = child
-            .arg("a_search_path_in_pgoptions_is_refused")
-            .env("PGOPTIONS", options)
-            .output();
-        let output = String::from_utf8(output.unwrap().stdout).unwrap();
-        assert!(output.contains("ok. 1 passed"), "{options}: {output}");
+        rerun_test("a_search_path_in_pgoptions_is_refused", &[("PGOPTIONS", options)]).unwrap();
     }
 }

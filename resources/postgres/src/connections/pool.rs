@@ -177,19 +177,24 @@ impl<D: Driver> Pool<D> {
         permit: OwnedSemaphorePermit,
         probe_timeout: Duration,
     ) -> Result<Lease<D::Connection>, ConnectionError> {
-        let idle = self.take_idle(probe_timeout).await;
-        let was_idle = idle.is_some();
+        let (taken, was_idle) = match self.take_idle(probe_timeout).await {
+            Some(idle) => (idle, true),
+            // Boxed, because the future of a login is large, and every statement would copy it.
+            None => match Box::pin(self.connect()).await {
+                Ok(connection) => (IdleConnection::new(connection), false),
+                Err(error) => {
+                    let released = self.idle.take_released(probe_timeout, Self::is_closed).await;
+                    (released.ok_or(error)?, true)
+                }
+            },
+        };
         let IdleConnection {
             connection,
             application,
             statements,
             caches,
             is_new,
-        } = match idle {
-            Some(idle) => idle,
-            // Boxed, because the future of a login is large, and every statement would copy it.
-            None => IdleConnection::new(Box::pin(self.connect()).await?),
-        };
+        } = taken;
         Ok(Lease {
             connection,
             is_new,
@@ -226,11 +231,12 @@ impl<D: Driver> Pool<D> {
             D::run(&mut idle.connection, "select 1").await.ok()?;
             Some(idle)
         };
-        let (idle, _) = self
-            .idle
-            .take(within, |idle| D::is_closed(&idle.connection), probe)
-            .await?;
+        let (idle, _) = self.idle.take(within, Self::is_closed, probe).await?;
         Some(idle)
+    }
+
+    fn is_closed(idle: &IdleConnection<D::Connection>) -> bool {
+        D::is_closed(&idle.connection)
     }
 }
 

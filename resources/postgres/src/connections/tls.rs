@@ -15,6 +15,7 @@ use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, RootCertStor
 use thiserror::Error;
 use tokio_postgres_rustls::MakeRustlsConnect;
 use unanimo_core::normalize_pem;
+use unanimo_participant::database::TrustCache;
 
 use super::connection_string::{Roots, Trust};
 
@@ -58,27 +59,28 @@ fn provider() -> CryptoProvider {
 /// The TLS client configuration, which verifies servers according to `trust`.
 pub(crate) struct Tls {
     trust: Trust,
-    connector: MakeRustlsConnect,
+    connector: TrustCache<MakeRustlsConnect>,
 }
 
 impl Tls {
     pub(crate) fn new(trust: &Trust) -> Result<Self, TlsError> {
         Ok(Self {
             trust: trust.clone(),
-            connector: connector(trust)?,
+            connector: TrustCache::new(connector(trust)?),
         })
     }
 
-    /// TLS for a new connection. Rereads the CA file, so that certificate rotation needs no restart.
+    /// TLS for a new connection. Rereads the trusted issuers, so that certificate rotation needs no restart.
     pub(crate) async fn connector(&self) -> Result<MakeRustlsConnect, Box<dyn StdError + Send + Sync>> {
+        let trust = self.trust.clone();
+        let load = move || connector(&trust);
         match &self.trust {
             Trust::Issuer(Roots::File(_)) | Trust::IssuerAndName(Roots::File(_)) => {
-                let trust = self.trust.clone();
                 // Runs on a blocking thread, because the disk may stall.
-                Ok(tokio::task::spawn_blocking(move || connector(&trust)).await??)
+                Ok(tokio::task::spawn_blocking(load).await??)
             }
             Trust::Anyone | Trust::Issuer(Roots::System) | Trust::IssuerAndName(Roots::System) => {
-                Ok(self.connector.clone())
+                Ok(self.connector.get(load).await)
             }
         }
     }

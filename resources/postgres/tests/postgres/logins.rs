@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use unanimo_participant::{ResourceError, ResourceManager as _};
+use unanimo_participant::{Preparation, ResourceError, ResourceManager as _};
 use unanimo_postgres::Connector;
 
 use crate::driver::Postgres;
@@ -199,4 +199,28 @@ async fn a_retry_finds_marks_that_have_moved_to_another_schema() {
     assert!(reason.starts_with(unanimo_core::BUSY), "{reason}");
     commit(&postgres, 3, yes(&postgres, 3, take_seat(2)).await).await;
     assert_eq!(world.taken().await, [1, 2]);
+}
+
+#[tokio::test]
+async fn after_a_refused_login_an_operation_takes_a_released_connection() {
+    let world = World::new("released").await;
+    let run = async |sql| world.client.batch_execute(sql).await.unwrap();
+    run("create role released login superuser").await;
+    let mut options = world.options();
+    options.url = options.url.replace("postgres@", "released@");
+    let postgres = world.start_with(options).await;
+    let open = |number| postgres.prepare(transaction(number), take_seat(1));
+    open(0).await.unwrap();
+    run("alter role released nologin").await;
+    // Repeats, because a stall can delay the release beyond the wait.
+    for number in (0..40).step_by(2) {
+        let (opened, aborted) =
+            tokio::join!(biased; open(number + 1), postgres.abort(transaction(number), None));
+        aborted.unwrap();
+        if let Ok(opened) = opened {
+            return assert!(matches!(opened, Preparation::Yes { .. }), "{opened:?}");
+        }
+        open(number + 2).await.unwrap();
+    }
+    panic!("each operation failed with its login");
 }

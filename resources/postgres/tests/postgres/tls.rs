@@ -1,14 +1,37 @@
 //! TLS connections. The test installs a certificate on the common server.
 
-use local_processes::PostgresServer;
+use std::env::var;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use local_processes::{PostgresServer, rerun_test};
+use tokio::time::{Instant, interval};
 use unanimo_participant::ResourceManager as _;
 use unanimo_postgres::{Connector, Driver as _, Roots, Trust};
 
 use crate::driver::{ACCEPTS_OTHER_NAMES, Driver, Postgres};
-use crate::support::{Plan, Plans, SERVER, World, fresh_folder, yes};
+use crate::support::{Plan, Plans, SERVER, TIMEOUT, World, fresh_folder, yes};
+
+/// The variable that passes the server to a child process with its own system trust store.
+const SERVER_URL: &str = "TLS_SERVER_URL";
+
+async fn connect_after_trust_store_change(url: &str) {
+    let driver = Driver::new(Some(&Trust::IssuerAndName(Roots::System))).unwrap();
+    let config = url.parse().unwrap();
+    assert!(driver.connect(&config, false).await.is_err());
+    let store = PathBuf::from(var("SSL_CERT_FILE").unwrap());
+    std::fs::copy(store.with_file_name("root.crt"), &store).unwrap();
+    let (mut retries, deadline) = (interval(Duration::from_millis(200)), Instant::now() + TIMEOUT);
+    while let Err(error) = driver.connect(&config, false).await {
+        assert!(retries.tick().await < deadline, "{error}");
+    }
+}
 
 #[tokio::test]
 async fn server_certificates_are_verified() {
+    if let Ok(url) = var(SERVER_URL) {
+        return connect_after_trust_store_change(&url).await;
+    }
     let world = World::new("tls").await;
     SERVER.lock().unwrap().make_certificates().unwrap();
     let folder = SERVER.lock().unwrap().folder().to_owned();
@@ -137,6 +160,11 @@ async fn server_certificates_are_verified() {
     assert!(driver.connect(&config, false).await.is_err());
     replace("root.crt");
     driver.connect(&config, false).await.unwrap();
+
+    // Nor does a changed system trust store.
+    replace("untrusted/ca.crt");
+    let variables = [("SSL_CERT_FILE", changed.to_str().unwrap()), (SERVER_URL, &url)];
+    rerun_test("server_certificates_are_verified", &variables).unwrap();
 }
 
 #[tokio::test]
