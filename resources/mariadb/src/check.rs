@@ -25,7 +25,7 @@ const NO_TABLE: u16 = 1146;
 /// The user lacks a privilege for the table or for its database.
 const DENIED: [u16; 2] = [1142, 1044];
 
-/// The server's version or settings could make it lose prepared branches.
+/// The server's version, settings or privileges are unsuitable for a participant, or the check itself has failed.
 #[derive(Debug, Error)]
 pub enum ServerError {
     /// The server is not MariaDB.

@@ -244,3 +244,20 @@ async fn the_wait_for_a_connection_ends_at_the_operations_deadline() {
         "{refused:?}"
     );
 }
+
+#[tokio::test]
+async fn ddl_waits_for_a_promise_whose_connection_is_closed() {
+    let world = World::new("xa_migrated").await;
+    let redo = yes(&world.xa().await, 1, Script::new(&[SELL]).bytes()).await;
+    let (restarted, mut administrator) = (world.xa().await, world.connect().await);
+    let no_wait = "set lock_wait_timeout = 0, innodb_lock_wait_timeout = 0";
+    administrator.query_drop(no_wait).await.unwrap();
+    let rebuild = "alter table sold force, algorithm = copy";
+    for ddl in [rebuild, "rename table sold to sales"] {
+        let error = administrator.query_drop(ddl).await.unwrap_err();
+        assert!(error.to_string().contains("Lock wait timeout"), "{ddl}: {error}");
+    }
+    commit(&restarted, 1, redo).await;
+    world.run(rebuild).await;
+    assert_eq!(world.lamps().await, (20, 1));
+}
