@@ -11,7 +11,7 @@ use unanimo_participant::{ResourceError, Settlement, TransactionId};
 
 use crate::connections::connection::column;
 use crate::marks::{FORCE_SYNCHRONOUS_COMMIT, OPEN_TRANSACTION_ID, array, delete_by_key};
-use crate::names::{Names, literal};
+use crate::names::{Names, age_seconds, literal};
 use crate::server::{OpenPromise, Server};
 
 pub(crate) const TABLE: &str = "unanimo_reservations";
@@ -144,8 +144,9 @@ fn row_condition(names: &Names, transaction: TransactionId) -> String {
 /// Reads the reservations without a decision, with their age, and whether this run has made them.
 fn select_undecided(names: &Names) -> String {
     let (participant, run) = (literal(&names.owner()), names.incarnation);
+    let age = age_seconds("reserved");
     format!(
-        "select transaction, greatest(extract(epoch from now() - reserved), 0), reserved_by = '{run}' from {TABLE} \
+        "select transaction, {age}, reserved_by = '{run}' from {TABLE} \
          where participant = {participant} and operation is not null order by transaction"
     )
 }

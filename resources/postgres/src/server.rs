@@ -20,7 +20,7 @@ use crate::connections::pool::{Lease, NoConnection, Pool};
 use crate::connections::sql::{Sql, TokioPostgres};
 use crate::connections::target::ConnectionError;
 use crate::marks;
-use crate::names::{Incarnation, Names, literal};
+use crate::names::{Incarnation, Names, age_seconds, literal};
 use crate::row_key::use_index;
 use crate::scope::Scope;
 
@@ -184,8 +184,9 @@ impl Server {
     async fn list_prepared(&self, prefix: &str) -> Result<Vec<SimpleQueryRow>, ResourceError> {
         // Avoids `LIKE`, because an underscore in a name would be a wildcard.
         let list = format!(
-            "select gid, greatest(extract(epoch from now() - prepared), 0) from pg_prepared_xacts \
+            "select gid, {} from pg_prepared_xacts \
              where database = current_database() and starts_with(gid, {})",
+            age_seconds("prepared"),
             literal(prefix)
         );
         self.rows(&list).await

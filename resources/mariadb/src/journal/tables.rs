@@ -274,12 +274,13 @@ pub(crate) fn process_of(names: &Names, connection: u32) -> String {
     )
 }
 
-/// Reads the promises that have waited for their decision for at least about this many seconds.
+/// Reads the promises that have waited for their decision for at least about this many seconds. Includes those as far in the future,
+/// because the server's clock may have stepped back.
 pub(crate) fn select_overdue_promises(names: &Names, seconds: u32) -> String {
     format!(
         // Compares Unix timestamps, because local time repeats an hour when daylight saving time ends.
         "select transaction from unanimo_promises where {} and waiting_since is not null \
-         and unix_timestamp(waiting_since) < unix_timestamp() + 1 - {seconds}; commit",
+         and abs(unix_timestamp() - floor(unix_timestamp(waiting_since))) >= {seconds}; commit",
         of_participant(names)
     )
 }

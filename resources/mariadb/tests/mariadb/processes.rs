@@ -257,17 +257,20 @@ async fn an_orphaned_promise_is_resolved_by_an_inquiry() {
         &[("orphaned", take_lamp()), ("other", take_sofa(false))],
     );
     wait_for_promises(world, "orphaned", 1).await;
-    // Copies the promise under a second transaction id that no coordinator knows, as if a process and the leader had crashed.
-    let transaction = pair.shop.client().new_transaction();
-    let orphan = format!(
-        "update stock set free = free - 1 where item = 'lamp'; insert into unanimo_promises \
-         (transaction, participant, waiting_since, request, record, operation) \
-         select '{transaction}', participant, waiting_since, request, record, operation from unanimo_promises \
-         where participant = 'shop/orphaned' and waiting_since is not null"
-    );
-    world.run(&orphan).await;
+    // Copies the promise under transaction ids that no coordinator knows, as if a process and the leader had crashed. For the second copy
+    // the server's clock has also stepped back.
+    for hours in [0, 3] {
+        let transaction = pair.shop.client().new_transaction();
+        let orphan = format!(
+            "update stock set free = free - 1 where item = 'lamp'; insert into unanimo_promises \
+             (transaction, participant, waiting_since, request, record, operation) \
+             select '{transaction}', participant, waiting_since + interval {hours} hour, request, record, operation from unanimo_promises \
+             where participant = 'shop/orphaned' and waiting_since is not null limit 1"
+        );
+        world.run(&orphan).await;
+    }
     commit(sofas).await;
-    // After the inquiry the leader requests the votes on the second transaction. That transaction aborts, because the other participant
+    // After the inquiry the leader requests the votes on each copy. Its transaction aborts, because the other participant
     // never received its operation.
     assert_eq!(submitted.await.unwrap().unwrap(), Decision::Commit);
     pair.end((19, 1)).await;

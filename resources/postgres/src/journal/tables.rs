@@ -9,7 +9,7 @@ use unanimo_participant::TransactionId;
 use super::early_records::Announcement;
 use crate::connections::statements::Statement;
 use crate::marks::{self, FORCE_SYNCHRONOUS_COMMIT, SETTING, array};
-use crate::names::{Incarnation, Names, literal};
+use crate::names::{Incarnation, Names, age_seconds, literal};
 use crate::promise_kind::PromiseKind;
 use crate::row_key::RowKey;
 
@@ -107,6 +107,8 @@ pub(crate) fn claim_kind(names: &Names, kind: &str) -> String {
 }
 
 /// Writes a heartbeat, with an asynchronous commit, and reads the state that all processes share, and the silent processes.
+///
+/// Resets heartbeats in the future. After the server's clock has stepped back, a dead process would count as alive until it catches up.
 pub(crate) fn heartbeat(names: &Names, address: &str) -> String {
     let (participant, process) = (literal(&names.owner()), names.incarnation);
     let (address, began_here, own_row) = (literal(address), began_here(), own_row(names));
@@ -115,6 +117,8 @@ pub(crate) fn heartbeat(names: &Names, address: &str) -> String {
         "begin; set local synchronous_commit = off; \
          insert into unanimo_processes values ({participant}, '{process}', {address}, now()) \
          on conflict (participant, process) do update set address = excluded.address, seen = excluded.seen; \
+         update unanimo_processes set seen = now() where ctid = any(array(select ctid from unanimo_processes \
+         where participant = {participant} and seen > clock_timestamp() + {LIVENESS_TIMEOUT} for update skip locked)); \
          select 'silent', process, address {silent}; commit; \
          select 'journal', generation, position, {began_here}, is_confirmed, cluster_identity, closed_below \
          from unanimo_participants where {own_row}; \
@@ -336,10 +340,11 @@ pub(crate) fn select_recorded(names: &Names, transactions: &[TransactionId]) -> 
 /// Looks up each record by its key, like [`select_recorded`]. The pattern keeps a malformed identifier from failing the cast.
 pub(crate) fn unrecorded(names: &Names) -> String {
     let (participant, prefix) = (literal(&names.owner()), literal(&names.prefix()));
+    let age = age_seconds("prepared");
     let uuid = "^[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}";
     format!(
         "set local jit = off; select gid from pg_prepared_xacts where database = current_database() and starts_with(gid, {prefix}) \
-         and gid like '%/{}' and prepared < now() - interval '2 seconds' and not exists (select from unanimo_promises promise \
+         and gid like '%/{}' and {age} > 2 and not exists (select from unanimo_promises promise \
          where participant = {participant} \
          and promise.transaction = substring(substr(gid, length({prefix}) + 1) from '{uuid}')::uuid offset 0)",
         Incarnation::SHARED

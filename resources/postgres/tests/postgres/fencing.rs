@@ -23,6 +23,8 @@ const LIVE: &str = "127.0.0.1:2";
 const AGE_HEARTBEAT: &str =
     "update unanimo_processes set seen = seen - interval '1 hour' where address = '127.0.0.1:1'";
 
+const IS_EVICTED: &str = "select not exists (select from unanimo_processes where address = 'dead:1')";
+
 async fn promise(journal: &dyn SharedJournal, number: u64) {
     let promised = journal.promise(
         transaction(number),
@@ -146,10 +148,17 @@ async fn a_process_whose_heartbeat_is_being_written_is_not_fenced() {
     for statements in [add_dead, AGE_HEARTBEAT, "begin", AGE_HEARTBEAT] {
         world.client.batch_execute(statements).await.unwrap();
     }
-    let evicted =
-        world.wait_until("select not exists (select from unanimo_processes where address = 'dead:1')");
-    with_heartbeats(&[&*live_journal], evicted).await;
+    with_heartbeats(&[&*live_journal], world.wait_until(IS_EVICTED)).await;
     promise(&*journal, 1).await;
+}
+
+#[tokio::test]
+async fn a_dead_process_is_evicted_after_the_clock_has_stepped_back() {
+    let world = World::with_stock("future_heartbeat").await;
+    let (_live, journal) = start_process(world.options(), LIVE).await;
+    let add_dead = "insert into unanimo_processes values ('test/future_heartbeat', '00000001', 'dead:1', now() + interval '3 hours')";
+    world.client.batch_execute(add_dead).await.unwrap();
+    with_heartbeats(&[&*journal], world.wait_until(IS_EVICTED)).await;
 }
 
 /// A process that resumes may read the server's last error as the reply to its next statement.

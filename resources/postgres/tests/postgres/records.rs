@@ -206,6 +206,13 @@ async fn old_reservations_with_a_record_are_listed() {
     };
     let are_old = "select bool_and(reserved < now() - interval '2 seconds') from unanimo_reservations";
     list_open_promises(&world, &service, plan, are_old).await;
+
+    let step_clock_back = "update unanimo_reservations set reserved = reserved + interval '3 hours'";
+    world.client.batch_execute(step_clock_back).await.unwrap();
+    assert_eq!(
+        journal_of(&service).await.open_promises().await.unwrap(),
+        [transaction(3)]
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
