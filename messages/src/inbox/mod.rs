@@ -168,9 +168,18 @@ impl Inbox {
     /// # Errors
     ///
     /// A table cannot be truncated: the role lacks the `TRUNCATE` privilege (`DROP` on MariaDB), or another session holds a lock on it for
-    /// more than a second. The next call retries, and until then the marks stay.
+    /// more than a second. Or the dates of the server and this host differ by more than a day. The next call retries, and until then
+    /// the marks stay.
     pub async fn clean_up(&self, connection: &mut impl Connection) -> Result<usize, BoxError> {
         let today = self.keep_marks(connection).await?;
+        // Marks go to their tables by this host's clock, so a wrong date at the server would truncate current ones.
+        let skew = today.abs_diff(mark::day(SystemTime::now()));
+        if skew > 1 {
+            return Err(format!(
+                "the clocks of the database server and this host differ by {skew} days: correct the wrong one"
+            )
+            .into());
+        }
         let window = windows::longest(connection, today).await?.max(self.window);
         let dialect = connection.dialect();
         let wait = match dialect {

@@ -267,6 +267,24 @@ async fn old_marks_are_forgotten_during_concurrent_writes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_wrong_date_at_the_server_deletes_no_marks() {
+    let world = World::new(Dialect::MariaDb, "wrong_date").await;
+    let (inbox, sent, mut session) = (Inbox::new("billing"), message(1, 1), world.connect().await);
+    assert!(deliver(&inbox, &mut session, &sent).await);
+    for days in [15, -25] {
+        let set_clock = format!("set timestamp = unix_timestamp(sysdate() + interval {days} day)");
+        session.run(&set_clock).await.unwrap();
+        let cleaned = inbox.clean_up(&mut session).await;
+        assert!(!deliver(&inbox, &mut session, &sent).await, "{days} days");
+        let error = cleaned.unwrap_err().to_string();
+        assert!(
+            error.contains("clocks of the database server and this host"),
+            "{error}"
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn marks_are_kept_for_the_consumer_with_the_longest_window() {
     for world in World::both("windows").await {
         let (billing, shipping) = (Inbox::new("billing"), Inbox::new("shipping").window(14));
