@@ -332,7 +332,7 @@ impl Branches {
             self.count_finish(entry);
         }
         self.arm_deadline_timer(entry, now);
-        if let Err(reason) = self.effects.execute(entry, effects, requester) {
+        if let Err(reason) = self.effects.execute(entry, effects, requester, now) {
             // Pending calls get the reason when the lifecycle stops.
             self.lifecycle.stop(reason);
         }

@@ -7,10 +7,9 @@ use unanimo_core::participant::{Watermark, WithheldVote, check_shared_vote, vote
 use unanimo_core::table::Witness;
 use unanimo_core::{
     BranchEffect, BranchEffects, BranchInput, JoinAnswer, ParticipantId, Position, Record, Resolution,
-    TransactionId, Violation, Vote,
+    Timestamp, TransactionId, Violation, Vote,
 };
 use unanimo_proto::PrepareVote;
-use unanimo_proto::transport::Clock;
 
 use crate::branch::dependencies::Dependencies;
 use crate::branch::entry::{Acknowledgement, Entry, Requester, ResourceCall};
@@ -30,7 +29,6 @@ pub(super) struct EffectRunner {
     in_doubt: Arc<BranchesInDoubt>,
     participant: ParticipantId,
     counters: Arc<Counters>,
-    clock: Arc<dyn Clock>,
 }
 
 impl EffectRunner {
@@ -43,7 +41,6 @@ impl EffectRunner {
             in_doubt: Arc::clone(&dependencies.in_doubt),
             participant: dependencies.options.name.clone(),
             counters: Arc::clone(&dependencies.counters),
-            clock: Arc::clone(&dependencies.clock),
         }
     }
 
@@ -53,6 +50,7 @@ impl EffectRunner {
         entry: &mut Entry,
         effects: BranchEffects,
         mut requester: Requester,
+        now: Timestamp,
     ) -> Result<(), StopReason> {
         let tx = entry.branch.transaction();
         for effect in effects {
@@ -71,13 +69,13 @@ impl EffectRunner {
                     let calls = Arc::clone(&self.calls);
                     if let (Some(shared), Some(request)) = (self.calls.shared(), entry.branch.voting_on()) {
                         let (shared, request) = (Arc::clone(shared), request.clone());
-                        entry.next_call = Some(self.operation_call(entry, async move {
+                        entry.next_call = Some(operation_call(entry, now, async move {
                             let promised = calls.prepare_and_promise(&shared, tx, &operation, request);
                             Some(BranchInput::Resolved(promised.await?))
                         }));
                         continue;
                     }
-                    entry.next_call = Some(self.operation_call(entry, async move {
+                    entry.next_call = Some(operation_call(entry, now, async move {
                         let resolution = match calls.prepare(tx, &operation).await? {
                             // Votes in the same call, which saves the branch a step.
                             Resolution::Yes { redo } => calls.vote(tx, redo).await?,
@@ -88,14 +86,14 @@ impl EffectRunner {
                 }
                 BranchEffect::Join(operation) => {
                     let calls = Arc::clone(&self.calls);
-                    entry.next_call = Some(self.operation_call(entry, async move {
+                    entry.next_call = Some(operation_call(entry, now, async move {
                         let resolution = calls.join(tx, &operation).await?;
                         Some(BranchInput::Resolved(resolution))
                     }));
                 }
                 BranchEffect::Extend { redo, operation } => {
                     let calls = Arc::clone(&self.calls);
-                    entry.next_call = Some(self.operation_call(entry, async move {
+                    entry.next_call = Some(operation_call(entry, now, async move {
                         let resolution = calls.extend(tx, &redo, &operation).await?;
                         Some(BranchInput::Resolved(resolution))
                     }));
@@ -165,19 +163,6 @@ impl EffectRunner {
             entry.call = None;
         }
         Ok(())
-    }
-
-    /// The call that runs an operation, with its branch's deadline in scope.
-    fn operation_call(
-        &self,
-        entry: &Entry,
-        call: impl Future<Output = Option<BranchInput>> + Send + 'static,
-    ) -> ResourceCall {
-        let voting_deadline = entry.branch.voting_on().map(|request| request.deadline);
-        let deadline = voting_deadline.or(entry.branch.join_deadline());
-        let deadline =
-            deadline.and_then(|deadline| Instant::now().checked_add(deadline.since(self.clock.now())));
-        Box::pin(with_branch_deadline(deadline, call))
     }
 
     /// The call that commits a branch. If the commit needs a `sync`, the branch gets its next input from the syncer.
@@ -271,4 +256,16 @@ impl EffectRunner {
              read; see docs/operations/runbook.md, \"Alarms\""
         );
     }
+}
+
+/// The call that runs an operation, with its branch's deadline in scope.
+fn operation_call(
+    entry: &Entry,
+    now: Timestamp,
+    call: impl Future<Output = Option<BranchInput>> + Send + 'static,
+) -> ResourceCall {
+    let voting_deadline = entry.branch.voting_on().map(|request| request.deadline);
+    let deadline = voting_deadline.or(entry.branch.join_deadline());
+    let deadline = deadline.and_then(|deadline| Instant::now().checked_add(deadline.since(now)));
+    Box::pin(with_branch_deadline(deadline, call))
 }
