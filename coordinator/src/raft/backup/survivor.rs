@@ -86,7 +86,7 @@ impl Survivor {
 /// Applies the entries after the snapshot. Returns the last entry that the node knew to be committed.
 async fn apply_log(log: &mut LogStore, machine: &mut StateMachine) -> Result<u64, StartError> {
     let unreadable = |error: io::Error| StartError::LogContents {
-        reason: error.to_string(),
+        reason: unanimo_core::error_chain(&error),
     };
     let applied = machine.applied().last_applied;
     let (purged, last) = log.bounds();

@@ -147,8 +147,15 @@ impl RunningNode {
         timeout(DEADLINE, self.server).await.unwrap().unwrap();
     }
 
+    /// Retries while the leader is busy, as it is after a stall.
     pub(super) async fn propose(&self, commands: Vec<Command>) -> Result<Vec<CommandResult>, ProposeError> {
-        self.replica.propose(commands).await
+        let deadline = Instant::now() + DEADLINE;
+        loop {
+            match self.replica.propose(commands.clone()).await {
+                Err(ProposeError::Busy) if Instant::now() < deadline => tokio::task::yield_now().await,
+                result => return result,
+            }
+        }
     }
 
     pub(super) async fn until(&self, what: &str, wanted: impl Fn(&ReplicaStatus) -> bool) -> ReplicaStatus {

@@ -372,8 +372,10 @@ async fn a_proposal_without_a_majority_has_an_unknown_outcome() {
                 cluster.stop(follower).await;
             }
             let node = &cluster.nodes[&leader];
-            let (proposed, barrier) =
-                tokio::join!(node.propose(vec![decide(1, 1, 1)]), node.replica.read_barrier());
+            let (proposed, barrier) = tokio::join!(
+                node.replica.propose(vec![decide(1, 1, 1)]),
+                node.replica.read_barrier()
+            );
             assert!(
                 matches!(barrier, Err(ProposeError::Busy | ProposeError::NotLeader { .. })),
                 "{barrier:?}"

@@ -96,7 +96,11 @@ async fn a_stale_copy_confirms_no_entries_and_grants_no_votes() {
         .until("started", |status| status.last_log.is_some())
         .await
         .last_log;
-    let proposed = timeout(Duration::from_secs(5), leader.propose(vec![decide(1, 1, 1)])).await;
+    let proposed = timeout(
+        Duration::from_secs(5),
+        leader.replica.propose(vec![decide(1, 1, 1)]),
+    )
+    .await;
     assert!(
         !matches!(proposed, Ok(Ok(_))),
         "a stale copy counted towards the quorum: {proposed:?}"

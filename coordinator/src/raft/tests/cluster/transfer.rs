@@ -11,10 +11,7 @@ use crate::raft::{MembershipError, NodeId, ProposeError};
 async fn decide_with_retry(node: &RunningNode, number: u64) {
     let decided = timeout(DEADLINE, async {
         while let Err(error) = node.propose(vec![decide(number, 1, 1)]).await {
-            assert!(
-                matches!(error, ProposeError::Busy | ProposeError::Unknown),
-                "{error}"
-            );
+            assert!(matches!(error, ProposeError::Unknown), "{error}");
         }
     });
     decided.await.unwrap();
