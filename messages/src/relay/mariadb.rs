@@ -123,10 +123,10 @@ impl MariaDbDatabase {
             connection: self.connector.connect().await?,
             source: self.source.clone(),
         };
-        // Resets server settings that would break the relay: the server may override the login's character set, `sql_safe_updates` refuses
-        // deletes that use a join, and `max_join_size` refuses each read of a backlog, because the cost estimate ignores `limit`.
+        // Resets server settings that would break the relay: `sql_safe_updates` refuses deletes that use a join, and `max_join_size`
+        // refuses each read of a backlog, because the cost estimate ignores `limit`.
         outbox
-            .run("set names utf8mb4, sql_safe_updates = 0, sql_big_selects = 1")
+            .run("set sql_safe_updates = 0, sql_big_selects = 1")
             .await?;
         Ok(outbox)
     }

@@ -21,8 +21,11 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 /// Idle time before the first TCP keepalive probe, which detects a dead server.
 const KEEPALIVE: Duration = Duration::from_secs(30);
 
-/// Restores two defaults that a server may have changed: a commit begins no new transaction, and a query returns all its rows.
-const DEFAULTS: &str = "set completion_type = no_chain, sql_select_limit = 18446744073709551615";
+/// Restores defaults that a server may have changed: a commit begins no new transaction, a query returns all its rows, and text is UTF-8,
+/// as the driver assumes. `set names` would also replace a UTF-8 collation that the server has chosen.
+const DEFAULTS: &str = "set completion_type = no_chain, sql_select_limit = 18446744073709551615, \
+     character_set_client = utf8mb4, character_set_results = utf8mb4, \
+     collation_connection = if(@@character_set_connection = 'utf8mb4', @@collation_connection, 'utf8mb4_general_ci')";
 
 /// Minimum size of each connection's cache of prepared statements.
 const CACHED_STATEMENTS: usize = 8;
@@ -59,7 +62,7 @@ pub(crate) struct Target {
     opts: Opts,
     /// The file with the trusted issuers. Read for each connection, so that certificate rotation needs no restart.
     issuers: Option<PathBuf>,
-    /// The TLS settings, if they use the system trust store.
+    /// The TLS settings, if they use the system trust store. `opts` then has none, so that a login copies the roots only once.
     system_trust: Option<TrustCache<SslOpts>>,
     /// Read for each connection, so that a changed password needs no restart.
     password_file: Option<PathBuf>,
@@ -68,13 +71,11 @@ pub(crate) struct Target {
 impl Target {
     pub(crate) fn new(
         opts: Opts,
-        tls: Option<SslOpts>,
+        mut tls: Option<SslOpts>,
         issuers: Option<PathBuf>,
         password_file: Option<PathBuf>,
     ) -> Self {
-        let system_trust = tls
-            .clone()
-            .filter(|tls| issuers.is_none() && !tls.accept_invalid_certs());
+        let system_trust = tls.take_if(|tls| issuers.is_none() && !tls.accept_invalid_certs());
         // Without a cache the driver would leave each prepared statement open at the server.
         let cached_statements = opts.stmt_cache_size().max(CACHED_STATEMENTS);
         // The builder keeps the URL's brackets around an IPv6 address, and would resolve it as a name.
@@ -109,8 +110,8 @@ impl Target {
             let tls = tls.clone().with_root_certs(vec![normalize_pem(&content).into()]);
             opts = opts.ssl_opts(Some(tls));
         }
-        if let (Some(cache), Some(tls)) = (&self.system_trust, self.opts.ssl_opts().cloned()) {
-            opts = opts.ssl_opts(Some(cache.get(|| with_system_roots(tls)).await));
+        if let Some(cache) = &self.system_trust {
+            opts = opts.ssl_opts(Some(cache.get(with_system_roots).await));
         }
         let connecting = async {
             let mut connection = open(opts).await?;

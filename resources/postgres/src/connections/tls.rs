@@ -56,31 +56,37 @@ fn provider() -> CryptoProvider {
     rustls::crypto::ring::default_provider()
 }
 
-/// The TLS client configuration, which verifies servers according to `trust`.
-pub(crate) struct Tls {
-    trust: Trust,
-    connector: TrustCache<MakeRustlsConnect>,
+/// The TLS client configuration, by the source of its trusted issuers.
+pub(crate) enum Tls {
+    NoIssuers(MakeRustlsConnect),
+    File(Trust),
+    System(Trust, TrustCache<MakeRustlsConnect>),
 }
 
 impl Tls {
     pub(crate) fn new(trust: &Trust) -> Result<Self, TlsError> {
-        Ok(Self {
-            trust: trust.clone(),
-            connector: TrustCache::new(connector(trust)?),
+        let connector = connector(trust)?;
+        Ok(match trust {
+            Trust::Anyone => Self::NoIssuers(connector),
+            Trust::Issuer(roots) | Trust::IssuerAndName(roots) => match roots {
+                Roots::File(_) => Self::File(trust.clone()),
+                Roots::System => Self::System(trust.clone(), TrustCache::new(connector)),
+            },
         })
     }
 
     /// TLS for a new connection. Rereads the trusted issuers, so that certificate rotation needs no restart.
     pub(crate) async fn connector(&self) -> Result<MakeRustlsConnect, Box<dyn StdError + Send + Sync>> {
-        let trust = self.trust.clone();
-        let load = move || connector(&trust);
-        match &self.trust {
-            Trust::Issuer(Roots::File(_)) | Trust::IssuerAndName(Roots::File(_)) => {
+        match self {
+            Self::NoIssuers(connector) => Ok(connector.clone()),
+            Self::File(trust) => {
+                let trust = trust.clone();
                 // Runs on a blocking thread, because the disk may stall.
-                Ok(tokio::task::spawn_blocking(load).await??)
+                Ok(tokio::task::spawn_blocking(move || connector(&trust)).await??)
             }
-            Trust::Anyone | Trust::Issuer(Roots::System) | Trust::IssuerAndName(Roots::System) => {
-                Ok(self.connector.get(load).await)
+            Self::System(trust, cache) => {
+                let trust = trust.clone();
+                Ok(cache.get(move |_| connector(&trust)).await)
             }
         }
     }
