@@ -34,6 +34,9 @@ pub(crate) fn reservation(names: &Names, transaction: TransactionId, operation: 
     (participant, transaction, incarnation, operation).into()
 }
 
+/// The empty string as an SQL literal. `sql_mode = empty_string_is_null` turns `''` into null.
+pub(crate) const EMPTY: &str = "_ascii x''";
+
 /// Bytes as an SQL literal.
 pub(crate) fn bytes_literal(bytes: &[u8]) -> String {
     format!("x'{}'", hex::encode(bytes))
@@ -79,11 +82,12 @@ pub(crate) fn insert_placeholder(names: &Names) -> String {
 
 /// Upserts a dummy mark that belongs to no transaction, so that the commit has to flush the log. Connections use different
 /// rows, because with a binary log a row stays locked during the flush, which would rule out group commit.
+/// `sql_mode = oracle` has no `%` operator.
 pub(crate) fn touch(names: &Names) -> String {
     let (participant, incarnation) = (names.owner(), names.incarnation);
     format!(
-        "insert into {TABLE} values ('{participant}', concat('{incarnation}/', connection_id() % 64), '{incarnation}', null, 1) \
-         on duplicate key update commits = commits % 2 + 1"
+        "insert into {TABLE} values ('{participant}', concat('{incarnation}/', mod(connection_id(), 64)), '{incarnation}', null, 1) \
+         on duplicate key update commits = mod(commits, 2) + 1"
     )
 }
 

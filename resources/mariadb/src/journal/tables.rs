@@ -8,7 +8,7 @@ use unanimo_participant::TransactionId;
 use super::LivenessLock;
 use crate::connections::session::ROLLBACK;
 use crate::names::{Names, lock_numbers};
-use crate::table::{IS_READ_ONLY, bytes_literal, delete_by_key};
+use crate::table::{EMPTY, IS_READ_ONLY, bytes_literal, delete_by_key};
 
 /// A row for each participant. `position` is the highest position when the generation began.
 const PARTICIPANTS: &str = "create table if not exists unanimo_participants (
@@ -212,7 +212,7 @@ pub(crate) fn promise_values(
 pub(crate) fn sync(names: &Names, liveness: &LivenessLock) -> String {
     let participant = current_participant(names, liveness, "");
     let allocate = format!(
-        "replace into unanimo_promises (transaction, participant) values ('', '{}')",
+        "replace into unanimo_promises (transaction, participant) values ({EMPTY}, '{}')",
         names.owner()
     );
     format!(
@@ -308,7 +308,7 @@ pub(crate) fn close(names: &Names, below: TransactionId) -> String {
 pub(crate) fn select_closed(names: &Names, below: TransactionId, limit: u64) -> String {
     format!(
         "select transaction from unanimo_promises \
-         where transaction > '' and transaction < '{below}' and {} and waiting_since is null limit {limit}",
+         where transaction > {EMPTY} and transaction < '{below}' and {} and waiting_since is null limit {limit}",
         of_participant(names)
     )
 }

@@ -7,7 +7,7 @@ use unanimo_core::{Hold, HoldId};
 use unanimo_participant::{Settlement, TransactionId};
 
 use crate::names::Names;
-use crate::table::bytes_literal;
+use crate::table::{EMPTY, bytes_literal};
 
 pub(super) const TABLE: &str = "unanimo_holds";
 
@@ -82,7 +82,7 @@ pub(super) fn delete(names: &Names, hold: &HoldId) -> String {
 pub(super) fn touch(names: &Names) -> String {
     let (participant, hold) = (names.owner(), "concat(' ', connection_id())");
     format!(
-        "insert into {TABLE} values ('{participant}', {hold}, '', utc_timestamp(6), null); \
+        "insert into {TABLE} values ('{participant}', {hold}, {EMPTY}, utc_timestamp(6), null); \
          delete from {TABLE} where participant = '{participant}' and hold = convert({hold} using ascii) collate ascii_bin"
     )
 }

@@ -17,9 +17,10 @@ use unanimo_mariadb::{ConnectError, ConnectionError, MariaDb, MariaDbOptions, Se
 use unanimo_participant::shared_journal::Promise;
 use unanimo_participant::{Bytes, ResourceManager as _};
 
+use crate::holds::id;
 use crate::reserving_processes::ReservingProcess;
 use crate::support::{
-    Scripts, TIMEOUT, World, commit, connect_with_retry, start_server, take_lamp, transaction, yes,
+    Script, Scripts, TIMEOUT, World, commit, connect_with_retry, start_server, take_lamp, transaction, yes,
 };
 
 async fn refused(options: MariaDbOptions) -> ConnectError {
@@ -195,6 +196,42 @@ async fn unusual_session_defaults_of_the_server_do_no_harm() {
         .query_first("select count(*) from unanimo_branches")
         .await;
     assert_eq!(marks.unwrap(), Some(0));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn both_kinds_of_promise_work_in_oracle_mode() {
+    let server = start_server(&[("sql-mode", "oracle,empty_string_is_null,strict_trans_tables")]);
+    let world = World::at(&server.url(""), "oracle_xa").await;
+    let xa = world.xa().await;
+    commit(&xa, 1, yes(&xa, 1, take_lamp()).await).await;
+    assert_eq!(world.lamps().await.0, 19);
+
+    let world = World::at(&server.url(""), "oracle_reservations").await;
+    let process = ReservingProcess::start(&world, "127.0.0.1:1").await;
+    assert!(matches!(process.promise(1).await, Promise::Yes(_)));
+    commit(&process.manager, 1, Bytes::new()).await;
+    process.journal.sync().await.unwrap();
+    process.journal.close_below(transaction(2)).await.unwrap();
+    let marks = "select count(*) from unanimo_promises where length(transaction) > 0";
+    assert_eq!(world.rows::<u64>(marks).await, [0]);
+    let holds = process.manager.holds().await.unwrap();
+    assert!(holds.release(&id("absent")).await.unwrap());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn text_stays_intact_if_the_server_ignores_the_character_set_of_the_login() {
+    let server = start_server(&[
+        ("character-set-server", "latin1"),
+        ("character-set-client-handshake", "off"),
+    ]);
+    let world = World::at(&server.url(""), "latin").await;
+    world
+        .run("alter table sold convert to character set utf8mb4")
+        .await;
+    let insert = Script::new(&["insert into sold values ('ü€😀')"]);
+    yes(&world.reserving().await, 1, insert.bytes()).await;
+    let stored = world.rows::<String>("select hex(item) from sold").await;
+    assert_eq!(stored, ["C3BCE282ACF09F9880"]);
 }
 
 #[tokio::test]
