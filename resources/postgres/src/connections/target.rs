@@ -139,6 +139,7 @@ impl Target {
                         // this option, and the client tries the next host.
                         self.config = config;
                     }
+                    self.enable_warnings(&mut sql).await?;
                     self.set_role::<TokioPostgres>(&mut sql).await?;
                     return Ok(sql);
                 }
@@ -154,6 +155,20 @@ impl Target {
         let shown = with_setup_timeout(TokioPostgres::run(&mut sql, "show search_path")).await??;
         self.search_path = shown.into_iter().next();
         Ok(sql)
+    }
+
+    /// Makes this connection and later ones receive warnings: only a warning reveals a cancelled wait for the synchronous standbys.
+    async fn enable_warnings(&mut self, first: &mut Sql) -> Result<(), ConnectionError> {
+        let name = "client_min_messages";
+        let set = format!(
+            "select set_config('{name}', replace(current_setting('{name}'), 'error', 'warning'), false)"
+        );
+        let level = with_setup_timeout(TokioPostgres::run(first, &set))
+            .await??
+            .concat();
+        let options = self.config.get_options().unwrap_or_default();
+        self.config.options(format!("{options} -c {name}={level}"));
+        Ok(())
     }
 
     /// Whether a pooler has refused the option in `config`. The combined error of several hosts has no `SQLSTATE`, so each host is retried

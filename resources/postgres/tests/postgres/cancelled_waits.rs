@@ -13,7 +13,12 @@ use crate::reservations::take_lamp;
 use crate::support::{Plan, Script, World, commit, fresh_folder, take_seat, transaction, yes};
 
 async fn start() -> (PostgresServer, World) {
-    let server = PostgresServer::start(&fresh_folder(), &[("max_prepared_transactions", "400")]).unwrap();
+    // The library has to override the second setting, which hides the warning.
+    let settings = [
+        ("max_prepared_transactions", "400"),
+        ("client_min_messages", "error"),
+    ];
+    let server = PostgresServer::start(&fresh_folder(), &settings).unwrap();
     let world = World::at(&server.url("postgres"), "cancelled_waits").await;
     (server, world)
 }
