@@ -263,7 +263,7 @@ pub(crate) async fn create(
                 .join(" and ");
             let rows = connection.rows(&format!("select {allowed}")).await?;
             if column(rows.first(), 0) == "t" {
-                return Ok(());
+                return check_row_security(connection, table).await;
             }
             reason = "privileges are missing";
             break;
@@ -309,4 +309,21 @@ pub(crate) async fn create(
         reason: reason.to_owned(),
         sql: format!("{statement};\n{grant};"),
     })
+}
+
+/// Refuses a table whose row-level security has no policy: queries would silently find no rows. Policies are the owner's responsibility.
+async fn check_row_security(connection: &Connection, table: &'static str) -> Result<(), ServerError> {
+    let query = format!(
+        "select current_user where row_security_active('{table}') \
+         and not exists (select from pg_policy where polrelid = '{table}'::regclass)"
+    );
+    match connection.rows(&query).await?.first() {
+        None => Ok(()),
+        role => Err(ServerError::Table {
+            table,
+            role: column(role, 0).to_owned(),
+            reason: "row-level security hides all its rows".to_owned(),
+            sql: format!("alter table {table} disable row level security;"),
+        }),
+    }
 }

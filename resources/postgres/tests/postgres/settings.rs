@@ -125,6 +125,26 @@ async fn a_privilege_error_includes_the_grant_statement() {
 }
 
 #[tokio::test]
+async fn row_level_security_without_a_policy_is_refused() {
+    let world = World::new("hidden_rows").await;
+    let run = async |sql: &str| world.client.batch_execute(sql).await.unwrap();
+    let mut options = world.options();
+    options.url = options.url.replace("postgres@", "hidden_rows@");
+    run("create role hidden_rows login; grant all on schema hidden_rows to hidden_rows").await;
+    Postgres::connect_with(options.clone()).await.unwrap();
+    let hide = "alter table unanimo_marks enable row level security, force row level security";
+    run(hide).await;
+    let error = connect_error(options.clone()).await;
+    let ConnectError::Server(ServerError::Table { sql, .. }) = &error else {
+        panic!("{error}");
+    };
+    for remedy in [sql, "create policy all_rows on unanimo_marks using (true)"] {
+        run(&format!("{hide}; {remedy}")).await;
+        Postgres::connect_with(options.clone()).await.unwrap();
+    }
+}
+
+#[tokio::test]
 async fn a_schema_that_the_role_may_not_use_is_named() {
     let world = World::new("no_usage").await;
     world
