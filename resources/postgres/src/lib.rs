@@ -55,6 +55,7 @@ mod marks;
 mod metrics;
 mod names;
 mod options;
+mod promise_age;
 mod promise_kind;
 mod replication;
 mod reservation;

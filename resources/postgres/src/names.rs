@@ -143,12 +143,6 @@ fn fnv1a(text: &str) -> u64 {
     })
 }
 
-/// The SQL for the age of a timestamp column. A time in the future counts like one in the past: otherwise orphaned promises would seem new
-/// for as long as the server's clock has stepped back.
-pub(crate) fn age_seconds(column: &str) -> String {
-    format!("abs(extract(epoch from now() - {column}))")
-}
-
 /// An SQL string literal, which does not depend on `standard_conforming_strings`.
 pub(crate) fn literal(text: &str) -> String {
     let quoted = text.replace('\'', "''");

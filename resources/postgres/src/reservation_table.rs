@@ -11,7 +11,10 @@ use unanimo_participant::{ResourceError, Settlement, TransactionId};
 
 use crate::connections::connection::column;
 use crate::marks::{FORCE_SYNCHRONOUS_COMMIT, OPEN_TRANSACTION_ID, array, delete_by_key};
-use crate::names::{Names, age_seconds, literal};
+use crate::names::{Names, literal};
+use crate::promise_age::age_seconds;
+use crate::row_key::use_index;
+use crate::scope::Scope;
 use crate::server::{OpenPromise, Server};
 
 pub(crate) const TABLE: &str = "unanimo_reservations";
@@ -46,19 +49,38 @@ pub(crate) fn insert(names: &Names, operation: &[u8]) -> String {
     )
 }
 
-/// Adds the hash of the request.
-pub(crate) fn promise(names: &Names, transaction: TransactionId, request: RequestHash) -> String {
-    let request = hex::encode(request.as_bytes());
+/// Updates the row of the open SQL transaction's branch. Fails if the service has ended that transaction.
+///
+/// An upsert finds the row without a predicate lock. At the serializable level an `update` would lock the index page that all recent ids
+/// share, and unrelated transactions would abort each other. A missing row is inserted with an empty `reserved_by`, and the caller has to
+/// roll it back.
+fn update_own_row(names: &Names, assignment: &str) -> String {
     format!(
-        "update {TABLE} set request = '{request}' where {}",
-        row_condition(names, transaction)
+        "insert into {TABLE} as stored values ({}, {OPEN_TRANSACTION_ID}, '', now(), null, '') \
+         on conflict (participant, transaction) do update set {assignment}",
+        literal(&names.owner())
     )
 }
 
-/// Locks the row. Reads whether the decision was applied, the operation, and the server's id of this SQL transaction.
-pub(crate) fn lock(names: &Names, transaction: TransactionId) -> String {
+/// Adds the hash of the request, after [`insert`].
+pub(crate) fn promise(names: &Names, request: RequestHash) -> String {
+    update_own_row(names, &format!("request = '{}'", hex::encode(request.as_bytes())))
+}
+
+/// Locks the row. Reads whether the decision was applied, the operation, and the server's id of this SQL transaction. Waits for an
+/// uncommitted reservation. If it returns no row, the caller must roll back.
+pub(crate) fn lock(names: &Names) -> String {
     format!(
-        "select operation is null, encode(operation, 'hex'), pg_current_xact_id() from {TABLE} where {} for update",
+        "with locked as ({} returning reserved_by, operation) \
+         select operation is null, encode(operation, 'hex'), pg_current_xact_id() from locked where reserved_by <> ''",
+        update_own_row(names, "reserved = stored.reserved")
+    )
+}
+
+/// Reads the operation of a reservation.
+pub(crate) fn select_operation(names: &Names, transaction: TransactionId) -> String {
+    format!(
+        "select encode(operation, 'hex') from {TABLE} where {}",
         row_condition(names, transaction)
     )
 }
@@ -93,12 +115,13 @@ pub(crate) fn end_settled(
 
 /// Deletes the reservation with its record in the shared journal. After that another process may promise the transaction again.
 pub(crate) fn cancel(names: &Names, transaction: TransactionId, shares_journal: bool) -> String {
-    let condition = row_condition(names, transaction);
-    let record = delete_record(&condition, shares_journal);
-    // Writes the mark only as a guard: the write fails if the service has ended the SQL transaction, or has continued after an error.
+    let record = delete_record(&row_condition(names, transaction), shares_journal);
+    // The mark is a guard against a service that has ended the SQL transaction. It also locates the row: a scan would take predicate locks.
     format!(
-        "{}; delete from {TABLE} where {condition}{record}",
-        leave_mark(names, transaction)
+        "{}; {} returning set_config('unanimo.row', ctid::text, true); \
+         delete from {TABLE} where ctid = current_setting('unanimo.row')::tid{record}",
+        use_index(Scope::Transaction),
+        leave_mark(names)
     )
 }
 
@@ -110,12 +133,9 @@ fn delete_record(condition: &str, shares_journal: bool) -> String {
     }
 }
 
-/// Turns the reservation into a mark.
-pub(crate) fn leave_mark(names: &Names, transaction: TransactionId) -> String {
-    format!(
-        "update {TABLE} set operation = null, transaction = {OPEN_TRANSACTION_ID} where {}",
-        row_condition(names, transaction)
-    )
+/// Turns the reservation into a mark, after [`lock`].
+pub(crate) fn leave_mark(names: &Names) -> String {
+    update_own_row(names, "operation = null")
 }
 
 /// Returns a row if the reservation waits for its decision, and writes the reservation again. The first commit may have been interrupted

@@ -17,7 +17,7 @@ pub(crate) const HAS_BUCKETS: &str =
 pub(crate) const ADD_BUCKETS: &str = "begin; set local lock_timeout = '1s'; alter table unanimo_participants \
      add bucket bigint not null default 0, drop constraint unanimo_participants_pkey, add primary key (participant, bucket); commit";
 
-/// Settings for prepared statements on the row. A plan that was made while the table was small would otherwise scan all versions. The
+/// Disables sequential scans. A prepared statement that was planned while the table was small would scan all versions of the row. The
 /// server ignores a new index until older transactions have ended, and the cost of a disabled scan would then trigger JIT compilation for
 /// every statement.
 pub(crate) fn use_index(scope: Scope) -> String {

@@ -20,7 +20,8 @@ use crate::connections::pool::{Lease, NoConnection, Pool};
 use crate::connections::sql::{Sql, TokioPostgres};
 use crate::connections::target::ConnectionError;
 use crate::marks;
-use crate::names::{Incarnation, Names, age_seconds, literal};
+use crate::names::{Incarnation, Names, literal};
+use crate::promise_age::age_seconds;
 use crate::row_key::use_index;
 use crate::scope::Scope;
 

@@ -12,6 +12,7 @@ use crate::connections::connection::column;
 use crate::connections::driver::Driver;
 use crate::journal::tables;
 use crate::metrics::Metrics;
+use crate::promise_age::ORPHAN_AGE;
 use crate::promise_kind::PromiseKind;
 use crate::reservation_table as table;
 use crate::server::{OpenPromise, Server};
@@ -87,7 +88,8 @@ impl<D: Driver> PromiseSweep<D> {
 
     /// Counts the prepared transactions that no process will end, because the journal has no record of them.
     async fn count_unrecorded(&self) -> Result<usize, ResourceError> {
-        let rows = self.server.rows(&tables::unrecorded(&self.server.names)).await?;
+        let query = tables::unrecorded(&self.server.names, ORPHAN_AGE);
+        let rows = self.server.rows(&query).await?;
         for row in &rows {
             let (participant, prepared) = (&self.server.names.participant, column(Some(row), 0));
             tracing::error!(%participant, prepared, "orphaned prepared transaction: unanimo_promises has no record of it, so no \

@@ -26,9 +26,6 @@ use crate::server::{BATCH, Server};
 /// Retry interval for writing the record of a promise.
 const RETRY_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Age at which a promise counts as orphaned, because a healthy cluster decides earlier.
-pub(crate) const ORPHAN_AGE: Duration = Duration::from_secs(2);
-
 /// How long a lookup waits for the server to end the session of a dead process.
 const SESSION_END_TIMEOUT: Duration = Duration::from_millis(500);
 

@@ -7,5 +7,4 @@ mod prepared_watch;
 mod sessions;
 
 pub(crate) use instance::Database;
-pub(crate) use journal_client::ORPHAN_AGE;
 pub(crate) use prepared_journal::PreparedJournal;

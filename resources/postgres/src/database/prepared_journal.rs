@@ -9,7 +9,6 @@ use unanimo_participant::shared_journal::{JournalFuture, Lookup, Promise, Shared
 use unanimo_participant::{Bytes, ResourceError, TransactionId};
 
 use super::instance::Database;
-use super::journal_client::ORPHAN_AGE;
 use crate::branch::refusal::{refuse_promise, refuse_unrecorded};
 use crate::branch::session::PrepareResult;
 use crate::connections::driver::Driver;
@@ -18,6 +17,7 @@ use crate::journal::early_records::EarlyRecord;
 use crate::journal::{RecordResult, VoteBatch};
 use crate::marks;
 use crate::names::Incarnation;
+use crate::promise_age::ORPHAN_AGE;
 use crate::promise_kind::PromiseKind;
 use crate::server::TIMEOUT;
 

@@ -1,6 +1,7 @@
 //! The tables of a participant's journal. The table of [marks](crate::marks) is also part of the journal.
 
 use std::sync::LazyLock;
+use std::time::Duration;
 
 use unanimo_core::table::{ClusterIdentity, Witness};
 use unanimo_core::{Generation, Position};
@@ -9,7 +10,8 @@ use unanimo_participant::TransactionId;
 use super::early_records::Announcement;
 use crate::connections::statements::Statement;
 use crate::marks::{self, FORCE_SYNCHRONOUS_COMMIT, SETTING, array};
-use crate::names::{Incarnation, Names, age_seconds, literal};
+use crate::names::{Incarnation, Names, literal};
+use crate::promise_age::age_seconds;
 use crate::promise_kind::PromiseKind;
 use crate::row_key::RowKey;
 
@@ -338,13 +340,13 @@ pub(crate) fn select_recorded(names: &Names, transactions: &[TransactionId]) -> 
 /// after the transaction's end.
 ///
 /// Looks up each record by its key, like [`select_recorded`]. The pattern keeps a malformed identifier from failing the cast.
-pub(crate) fn unrecorded(names: &Names) -> String {
+pub(crate) fn unrecorded(names: &Names, min_age: Duration) -> String {
     let (participant, prefix) = (literal(&names.owner()), literal(&names.prefix()));
-    let age = age_seconds("prepared");
+    let (age, min_age) = (age_seconds("prepared"), min_age.as_secs_f64());
     let uuid = "^[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}";
     format!(
         "set local jit = off; select gid from pg_prepared_xacts where database = current_database() and starts_with(gid, {prefix}) \
-         and gid like '%/{}' and {age} > 2 and not exists (select from unanimo_promises promise \
+         and gid like '%/{}' and {age} >= {min_age} and not exists (select from unanimo_promises promise \
          where participant = {participant} \
          and promise.transaction = substring(substr(gid, length({prefix}) + 1) from '{uuid}')::uuid offset 0)",
         Incarnation::SHARED

@@ -58,7 +58,7 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
         let sessions = self.database.sessions();
         let _permit = sessions.decision_queue().admit_decision(TIMEOUT).await?;
         let mut session = sessions.begin_decision(transaction).await?;
-        let locked = run_before_service(&mut session, &table::lock(names, transaction)).await?;
+        let locked = run_before_service(&mut session, &table::lock(names)).await?;
         let (is_applied, operation, xid) = match locked.as_slice() {
             [is_applied, operation, xid] => (is_applied == "t", operation, xid),
             _ => {
@@ -92,7 +92,7 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
         }
         let mark = match end {
             // A repeated commit writes the mark again, so that it waits until the first commit is durable.
-            End::Confirm => table::leave_mark(names, transaction),
+            End::Confirm => table::leave_mark(names),
             End::Cancel if is_applied => {
                 session.rollback().await?;
                 return Err(ResourceError::promise_lost(

@@ -12,7 +12,8 @@ use unanimo_participant::{Bytes, ResourceError, TransactionId};
 use super::decision::commit;
 use crate::branch::refusal::{refuse_promise, refuse_unrecorded};
 use crate::connections::driver::Driver;
-use crate::database::{Database, ORPHAN_AGE};
+use crate::database::Database;
+use crate::promise_age::ORPHAN_AGE;
 use crate::promise_kind::PromiseKind;
 use crate::reservation_table as table;
 
@@ -106,7 +107,7 @@ impl<D: Driver> ReservationJournal<D> {
             Ok(witness) => witness,
             Err(reason) => return refuse_unrecorded(reason, session, call).await,
         };
-        let promise = table::promise(&database.server().names, transaction, request);
+        let promise = table::promise(&database.server().names, request);
         let statements = format!("{}; {promise}", session.reset());
         match commit(database.server(), &mut session, &statements).await {
             Ok(()) => {

@@ -245,8 +245,10 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
     /// Whether the stored operation of a reservation takes over holds.
     async fn has_promised_holds(&self, transaction: TransactionId) -> Result<bool, ResourceError> {
         let server = self.database.server();
-        let found = server.rows(&table::lock(&server.names, transaction)).await?;
-        let operation = hex::decode(column(found.first(), 1)).unwrap_or_default();
+        let found = server
+            .rows(&table::select_operation(&server.names, transaction))
+            .await?;
+        let operation = hex::decode(column(found.first(), 0)).unwrap_or_default();
         Ok(holds_of(&operation).is_some())
     }
 
@@ -312,8 +314,8 @@ impl<R: Reservation<D::Connection>, D: Driver> ResourceManager for Reservations<
             if redo.is_none_or(|redo| !redo.is_empty()) {
                 return database.release(transaction).await;
             }
-            // If there is no reservation, the record is kept: the reservation may still be committing, and no process would end a
-            // reservation without a record.
+            // If there is no reservation, the record is kept: a late Prepare may need it, and no process would end a reservation without
+            // a record.
             return self.end(transaction, End::Cancel).await.map(drop);
         }
         database

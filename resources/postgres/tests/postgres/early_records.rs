@@ -20,9 +20,8 @@ struct Service {
 
 impl Service {
     async fn start(world: &World) -> Self {
-        let mut options = world.options();
-        let level = "-cdefault_transaction_isolation%3Dserializable%20-c";
-        (options.url, options.shares_journal) = (options.url.replace("-c", level), true);
+        let mut options = world.serializable_options();
+        options.shares_journal = true;
         let postgres = world.start_with(options).await;
         let journal = journal_of(&postgres).await;
         Self { postgres, journal }

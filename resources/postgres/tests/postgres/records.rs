@@ -60,9 +60,8 @@ async fn a_promise_is_recorded_while_all_connections_for_commits_are_in_use() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_promise_is_recorded_despite_a_concurrent_journal_update() {
     let world = World::new("isolated").await;
-    let mut options = world.options();
-    let level = "-cdefault_transaction_isolation%3Dserializable%20-c";
-    (options.url, options.shares_journal) = (options.url.replace("-c", level), true);
+    let mut options = world.serializable_options();
+    options.shares_journal = true;
     let postgres = world.start_with(options).await;
     let journal = journal_of(&postgres).await;
     postgres.prepare(transaction(1), take_seat(1)).await.unwrap();

@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
+use futures::future::join_all;
 use unanimo_core::RequestHash;
 use unanimo_participant::shared_journal::{Lookup, Promise, SharedJournal};
-use unanimo_participant::{Bytes, Preparation, ResourceManager as _, Settlement};
+use unanimo_participant::{Bytes, Preparation, ResourceError, ResourceManager as _, Settlement};
 use unanimo_postgres::{Postgres, PostgresOptions, Reservations};
 
 use crate::reservations::take_lamp;
@@ -144,7 +145,7 @@ async fn no_process_cancels_a_reservation_after_a_manual_abort() {
 
 /// One process may still be committing the reservation of a late Prepare while another process applies the Abort, and closes the id.
 #[tokio::test]
-async fn an_abort_leaves_the_record_of_a_reservation_that_is_being_committed() {
+async fn a_reservation_that_is_being_committed_keeps_its_record() {
     let world = World::with_stock("late_reservation").await;
     let (late, journal) = start_process(world.options(), "127.0.0.1:1").await;
     let (other, other_journal) = start_process(world.options(), "127.0.0.1:2").await;
@@ -162,7 +163,17 @@ async fn an_abort_leaves_the_record_of_a_reservation_that_is_being_committed() {
     world
         .wait_until("select exists (select from unanimo_promises)")
         .await;
-    other.abort(transaction(1), Some(Bytes::new())).await.unwrap();
+    // The abort waits for the reservation. The cancellation stands in for its lock timeout.
+    let cancel = "select count(pg_cancel_backend(pid)) > 0 from pg_stat_activity \
+                  where wait_event = 'transactionid' and query like '%/late_reservation%'";
+    let (aborted, ()) = tokio::join!(
+        other.abort(transaction(1), Some(Bytes::new())),
+        world.wait_until(cancel)
+    );
+    assert!(
+        matches!(aborted, Err(ResourceError::Unavailable { .. })),
+        "{aborted:?}"
+    );
     let below = transaction(2);
     other_journal.close_below(below).await.unwrap();
     let unlock = "select pg_advisory_unlock(87); drop trigger wait on unanimo_reservations";
@@ -196,4 +207,34 @@ async fn a_duplicate_of_a_promised_reservation_does_not_vote_read_only() {
     let unparsed = second.prepare(transaction(1), "unknown kind".into()).await;
     let error = unparsed.unwrap_err().to_string();
     assert!(error.contains("another process"), "{error}");
+}
+
+#[tokio::test]
+async fn unrelated_serializable_reservations_do_not_conflict() {
+    let world = World::with_stock("serializable_reservations").await;
+    let (manager, journal) = start_process(world.serializable_options(), "127.0.0.1:1").await;
+    let record_level = "insert into sold select current_setting('transaction_isolation')";
+    let operation = Plan::new([&[], &[record_level], &[record_level]]).bytes();
+    let order = async |number| {
+        reserve(&manager, number, operation.clone()).await;
+        let promise = journal
+            .promise(transaction(number), RequestHash::NONE, "record".into())
+            .await;
+        assert!(matches!(promise, Ok(Promise::Yes(_))), "{promise:?}");
+        match number % 8 {
+            0..3 => manager.commit(transaction(number), Bytes::new()).await.map(drop),
+            _ => manager.abort(transaction(number), Some(Bytes::new())).await,
+        }
+        .unwrap();
+    };
+    for round in 0..10 {
+        // With the statistics of small tables the planner prefers sequential scans.
+        let analyze = "analyze unanimo_reservations, unanimo_promises";
+        world.client.batch_execute(analyze).await.unwrap();
+        journal.heartbeat("127.0.0.1:1").await.unwrap();
+        join_all((1..=4).map(|number| order(4 * round + number))).await;
+    }
+    world
+        .wait_until("select count(*) = 40 from sold where item = 'serializable'")
+        .await;
 }

@@ -195,6 +195,14 @@ impl World {
         options
     }
 
+    /// Options whose sessions default to the serializable level.
+    pub(crate) fn serializable_options(&self) -> PostgresOptions {
+        let mut options = self.options();
+        let level = "-cdefault_transaction_isolation%3Dserializable%20-c";
+        options.url = options.url.replace("-c", level);
+        options
+    }
+
     /// The resource manager of a newly started service that runs scripts.
     pub(crate) async fn start(&self) -> Postgres {
         self.start_with(self.options()).await

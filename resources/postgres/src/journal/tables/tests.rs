@@ -155,7 +155,7 @@ async fn the_orphan_check_skips_dead_rows_and_reports_malformed_identifiers() {
         prepare(&client, orphan).await;
     }
     add_dead_rows(&client, PROMISES, "unanimo_promises", "0, ''").await;
-    let check = unrecorded(&names).replace(" > 2 ", " >= 0 ");
+    let check = unrecorded(&names, Duration::ZERO);
     assert_reads_few_buffers(&client, &check).await;
     let mut found = first_column(&client, &check).await;
     found.sort();
