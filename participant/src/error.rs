@@ -324,6 +324,8 @@ pub(crate) enum Refusal {
     ClusterReplaced,
     /// The decision waits for an operator.
     SetAside,
+    /// An operator tries to settle a decision that the participant keeps retrying.
+    RetryInProgress,
 }
 
 impl From<Refusal> for Status {
@@ -385,6 +387,11 @@ impl From<Refusal> for Status {
             Refusal::SetAside => refusal(
                 ErrorReason::BadState,
                 "the decision is recorded, but the service's resource manager cannot apply it; the branch waits for an operator",
+            ),
+            Refusal::RetryInProgress => refusal(
+                ErrorReason::BadState,
+                "the branch is not set aside: this process retries its decision, and the call has settled nothing. Fix the error that \
+                 `unanimo why` shows; after a manual change, check that the decision ends up applied exactly once",
             ),
             // Without an `ErrorReason` the coordinator would fail over, as if the process were down.
             Refusal::ClusterReplaced => refusal(

@@ -75,17 +75,19 @@ impl SetAsideBranches {
         }
     }
 
-    /// As [`settle`](Self::settle), for a coordinator that delivers this decision on behalf of an operator. A
-    /// branch that is not set aside gets the decision as usual.
+    /// As [`settle`](Self::settle), for a coordinator that delivers this decision on behalf of an operator. Refuses while the
+    /// decision is being retried, because a retry may repeat the operator's change. Any other branch gets the decision as usual.
     pub(super) async fn settle_delivered(
         &self,
         transaction: TransactionId,
         decision: StuckCall,
     ) -> Result<(), Refusal> {
         let stuck = self.stuck.find(transaction);
-        let stuck = stuck.filter(|branch| branch.set_aside && branch.call == decision);
-        if stuck.is_none() {
+        let Some(stuck) = stuck.filter(|branch| branch.call == decision) else {
             return Ok(());
+        };
+        if !stuck.set_aside {
+            return Err(Refusal::RetryInProgress);
         }
         match self.settle(transaction).await {
             Ok(()) | Err(SettleError::NotSetAside(_)) => Ok(()),

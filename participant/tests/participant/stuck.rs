@@ -130,6 +130,25 @@ async fn a_coordinator_forwards_a_manual_settlement() {
 }
 
 #[tokio::test]
+async fn a_settlement_is_refused_while_the_decision_is_retried() {
+    let (world, tx) = (World::new(), transaction(1));
+    let (_participant, peer) = world.start().await;
+    peer.yes(tx).await;
+    world.recorder.fail_always(Call::Commit, tx, Failure::Unavailable);
+    let settling = async {
+        eventually("retried", || world.recorder.count(Call::Commit, tx) > 1).await;
+        let refused = peer.commit_settled(tx).await.unwrap_err();
+        assert_eq!(reason(&refused), Some(ErrorReason::BadState), "{refused}");
+        assert!(refused.message().contains("retries its decision"), "{refused}");
+        world.recorder.stop_failing(tx);
+    };
+    // The first delivery may time out on a busy machine.
+    let _ = tokio::join!(peer.commit(tx), settling);
+    peer.commit(tx).await.unwrap();
+    assert_eq!(world.recorder.applied(tx), 1);
+}
+
+#[tokio::test]
 async fn branch_status_shows_state_and_lock_holders() {
     let world = World::new();
     let (_participant, peer) = world.start().await;

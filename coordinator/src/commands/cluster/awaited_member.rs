@@ -38,8 +38,8 @@ pub(super) fn of_member(
 fn needs_operator(known: &v1::TransactionStatus, member: &v1::MemberStatus) -> Option<Diagnosis> {
     use branch_status::State as Branch;
     let name = &member.participant;
-    // The participant's own report overrides an earlier error, because a wrong diagnosis does harm: its remedy, `unanimo settle`, would
-    // discard the effects of a branch that is not set aside.
+    // The participant's own report overrides an earlier error, because a wrong diagnosis does harm: its remedy, a manual change, would
+    // double the effects of a branch that is not set aside.
     let is_set_aside = match member.branch.as_ref().map(v1::BranchStatus::state) {
         Some(Branch::SetAside) => true,
         None | Some(Branch::Unspecified | Branch::Unknown) => {
