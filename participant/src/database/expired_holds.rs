@@ -10,9 +10,14 @@ use tokio::time::{Instant, timeout};
 use unanimo_core::{BUSY, HoldId, ParticipantId};
 
 use crate::ResourceError;
+use crate::failure_log::FailureLog;
 
-/// Maximum number of holds that one query returns.
+/// Maximum number of holds that one query returns, besides those whose release has failed.
 const PAGE: usize = 10_000;
+
+/// Retry budget: the failed retries after which a search skips the rest of a page. Refusals wait for the search, and thousands of holds
+/// may fail each time, as after an incompatible change of their operation.
+const MAX_FAILED_RETRIES: usize = 8;
 
 /// The attempts of a process to release expired holds. Each attempt is a separate task, so that a release that hangs delays the others only
 /// briefly.
@@ -24,6 +29,7 @@ pub(super) struct ExpiredHolds {
     /// How long a search waits for the first attempt that hangs. The wait halves with each further attempt that hangs, so the total stays
     /// below twice this duration.
     wait: Duration,
+    failures: Arc<FailureLog>,
 }
 
 /// The outcome of a search for expired holds.
@@ -66,6 +72,7 @@ impl ExpiredHolds {
             // Leaves a connection for callers.
             parallel: half.min(connections.saturating_sub(1)).max(1),
             wait: operation_timeout / 2,
+            failures: Arc::default(),
         }
     }
 
@@ -89,8 +96,9 @@ impl ExpiredHolds {
     {
         let mut attempts = self.attempts.lock().await;
         loop {
-            let page = find(PAGE).await?;
-            let is_last = page.len() < PAGE;
+            let limit = PAGE + attempts.len();
+            let page = find(limit).await?;
+            let is_last = page.len() < limit;
             let released = self
                 .release_page(participant, &mut attempts, page, &release)
                 .await;
@@ -103,7 +111,7 @@ impl ExpiredHolds {
         }
     }
 
-    /// Starts an attempt for each hold, as long as slots are free. Returns how many have succeeded.
+    /// Starts an attempt for each hold, as long as slots and the retry budget last. Returns how many have succeeded.
     async fn release_page<R>(
         &self,
         participant: &ParticipantId,
@@ -119,8 +127,8 @@ impl ExpiredHolds {
             attempts.retain(|hold, attempt| attempt.is_running() || found.contains(hold));
         }
         // Holds whose release has failed come last, least recently tried first, because some may hang every time.
-        expired.sort_by_key(|hold| attempts.get(hold).map(|attempt| attempt.begun));
-        let (mut wait, mut released) = (self.wait, 0);
+        expired.sort_by_cached_key(|hold| attempts.get(hold).map(|attempt| attempt.begun));
+        let (mut wait, mut released, mut failed_retries) = (self.wait, 0, 0);
         // The running attempts are listed separately, because thousands of attempts may have failed.
         let mut tasks: Vec<AbortHandle> = attempts.values().map(|attempt| attempt.task.clone()).collect();
         for hold in expired {
@@ -128,13 +136,15 @@ impl ExpiredHolds {
             if earlier.is_some_and(ExpiryTask::is_running) {
                 continue;
             }
+            let is_retry = earlier.is_some();
             // Retries leave one slot free for first attempts, unless there is only one slot.
-            let headroom = usize::from(earlier.is_some() && self.parallel > 1);
+            let headroom = usize::from(is_retry && self.parallel > 1);
             tasks.retain(|task| !task.is_finished());
-            if tasks.len() + headroom >= self.parallel {
+            if tasks.len() + headroom >= self.parallel || failed_retries == MAX_FAILED_RETRIES {
                 break;
             }
-            let releasing = await_release(participant.clone(), hold.clone(), release(hold.clone()));
+            let failures = Arc::clone(&self.failures);
+            let releasing = await_release(participant.clone(), hold.clone(), release(hold.clone()), failures);
             let begun = Instant::now();
             let releasing = tokio::spawn(releasing);
             let task = releasing.abort_handle();
@@ -147,7 +157,7 @@ impl ExpiredHolds {
                     released += 1;
                 }
                 // The attempt has failed or panicked.
-                Ok(_) => {}
+                Ok(_) => failed_retries += usize::from(is_retry),
                 // The attempt continues in the background.
                 Err(_) => wait /= 2,
             }
@@ -165,19 +175,18 @@ async fn await_release(
     participant: ParticipantId,
     hold: HoldId,
     releasing: impl Future<Output = Result<bool, ResourceError>>,
+    failures: Arc<FailureLog>,
 ) -> bool {
-    match releasing.await {
-        Ok(_) => true,
-        Err(error) => {
-            tracing::warn!(%participant, %hold, %error, "cannot release an expired hold; retrying");
-            false
-        }
+    let Err(error) = releasing.await else { return true };
+    if let Some(omitted) = failures.admit() {
+        tracing::warn!(%participant, %hold, %error, omitted, "cannot release an expired hold; retrying");
     }
+    false
 }
 
 #[cfg(test)]
 mod tests {
-    use std::cell::RefCell;
+    use std::cell::{Cell, RefCell};
     use std::future::ready;
     use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -189,7 +198,7 @@ mod tests {
     /// How long a hanging release takes.
     const HANG_TIME: Duration = Duration::from_secs(30);
 
-    /// The expired holds in a database. The name of a hold determines whether its release hangs, fails once or succeeds.
+    /// The expired holds in a database. The name of a hold determines whether its release hangs, fails, fails once or succeeds.
     #[derive(Clone, Default)]
     struct Database {
         holds: Arc<std::sync::Mutex<Vec<HoldId>>>,
@@ -205,15 +214,24 @@ mod tests {
             self.holds.lock().unwrap().iter().any(|one| one.as_str() == hold)
         }
 
-        async fn release_all(&self, expired: &ExpiredHolds) {
+        /// Returns the number of attempts.
+        async fn release_all(&self, expired: &ExpiredHolds) -> usize {
+            let attempts = Cell::new(0);
             let participant = ParticipantId::new("stock").unwrap();
-            let find = |_| ready(Ok(self.holds.lock().unwrap().clone()));
+            let find = |limit| {
+                let holds = self.holds.lock().unwrap();
+                ready(Ok(holds.iter().take(limit).cloned().collect()))
+            };
             let release = |hold: HoldId| {
+                attempts.set(attempts.get() + 1);
                 let database = self.clone();
                 async move {
                     if hold.as_str().starts_with("hangs") {
                         sleep(HANG_TIME).await;
                         return Err(ResourceError::unavailable("timed out"));
+                    }
+                    if hold.as_str().starts_with("unreadable") {
+                        return Err(ResourceError::unavailable("unknown variant"));
                     }
                     if hold.as_str() == "fails-once" && !database.has_failed.swap(true, Ordering::Relaxed) {
                         return Err(ResourceError::unavailable("deadlock"));
@@ -223,6 +241,7 @@ mod tests {
                 }
             };
             expired.release(&participant, find, release).await.unwrap();
+            attempts.get()
         }
     }
 
@@ -263,6 +282,28 @@ mod tests {
         });
         assert_eq!(working.await.unwrap(), HoldSearch::Complete);
         assert!(holds.borrow().is_empty());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_page_of_failing_holds_costs_few_retries_and_hides_no_other_hold() {
+        let (database, expired) = (Database::default(), ExpiredHolds::new(8, OPERATION_TIMEOUT));
+        (0..PAGE).for_each(|number| database.add(&format!("unreadable-{number}")));
+        assert_eq!(database.release_all(&expired).await, PAGE);
+        database.add("newer");
+        assert_eq!(database.release_all(&expired).await, 1 + MAX_FAILED_RETRIES);
+        assert!(!database.has("newer"));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn failed_holds_take_turns_within_the_retry_budget() {
+        let (database, expired) = (Database::default(), ExpiredHolds::new(8, OPERATION_TIMEOUT));
+        (0..MAX_FAILED_RETRIES).for_each(|number| database.add(&format!("unreadable-{number}")));
+        database.add("fails-once");
+        for is_left in [true, true, false] {
+            database.release_all(&expired).await;
+            assert_eq!(database.has("fails-once"), is_left);
+            sleep(OPERATION_TIMEOUT).await;
+        }
     }
 
     #[tokio::test(start_paused = true)]
