@@ -8,6 +8,7 @@ use std::time::Duration;
 use tonic::{Request, Status};
 use unanimo_core::access::SerialNumber;
 use unanimo_core::mutants::{self, Mutant};
+use unanimo_core::registration::RegistrationReply;
 use unanimo_core::table::ClusterIdentity;
 use unanimo_core::{
     AbortReason, Address, CallEnd, ClusterId, Decision, EarlierCall, IdempotencyKey, Limits, Members,
@@ -460,7 +461,10 @@ impl Client {
             Ok(RegistrationReceipt {
                 identity,
                 revoked: revoked.map_err(malformed)?,
-                later_position: (reply.later_position > 0).then_some(Position(reply.later_position)),
+                reply: match reply.later_position {
+                    0 => RegistrationReply::Accepted,
+                    later => RegistrationReply::LaterPosition(Position(later)),
+                },
             })
         };
         self.attempts

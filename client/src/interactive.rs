@@ -217,7 +217,10 @@ impl Drop for InteractiveTransaction {
         };
         let (client, transaction) = (self.client.clone(), self.transaction());
         runtime.spawn(async move {
-            sleep(delay).await;
+            // Even a zero sleep waits for the timer's next tick, while the participants keep their locks.
+            if !delay.is_zero() {
+                sleep(delay).await;
+            }
             if let Err(error) = client.abort(transaction, &participants, ABORT_TIMEOUT).await {
                 tracing::warn!(%transaction, %error, "cannot abort a dropped transaction; participants release its work at the deadline");
             }

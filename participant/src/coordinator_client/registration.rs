@@ -227,8 +227,7 @@ impl Registrar {
             };
             let current = self.durable_witness();
             if let Ok(receipt) = &registered
-                && let Some(reply) = receipt.later_position.map(RegistrationReply::LaterPosition)
-                && let RegistrationVerdict::MissingPosition(seen) = reply.verdict(offered, current)
+                && let RegistrationVerdict::MissingPosition(seen) = receipt.reply.verdict(offered, current)
             {
                 return self.lifecycle.stop(missing_position(seen, current.position));
             }

@@ -225,11 +225,11 @@ impl SharedRegistrar {
     }
 
     async fn handle_receipt(&self, offered: Witness, receipt: RegistrationReceipt) -> RegistrationOutcome {
-        if let Some(reply) = receipt.later_position.map(RegistrationReply::LaterPosition) {
+        if receipt.reply != RegistrationReply::Accepted {
             let Some(state) = self.heartbeats.request().await else {
                 return RegistrationOutcome::Failed;
             };
-            match reply.verdict(offered, state.witness) {
+            match receipt.reply.verdict(offered, state.witness) {
                 RegistrationVerdict::Confirmed => {}
                 RegistrationVerdict::MissingPosition(seen) => {
                     self.lifecycle

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use thiserror::Error;
 use tonic::Status;
 use unanimo_core::access::SerialNumber;
-use unanimo_core::registration::RegistrationPurpose;
+use unanimo_core::registration::{RegistrationPurpose, RegistrationReply};
 use unanimo_core::table::{Addresses, ClusterIdentity, Registration, RegistryEntry, Witness};
 use unanimo_core::{Address, AddressError, ClusterId, Generation, ParticipantId, Position};
 
@@ -71,8 +71,8 @@ pub struct RegistrationReceipt {
     pub identity: Option<ClusterIdentity>,
     /// The revoked certificates.
     pub revoked: BTreeSet<SerialNumber>,
-    /// The position that has overtaken a renewal. A journal that has not reached it is an old copy (R11).
-    pub later_position: Option<Position>,
+    /// The reply to check against the journal (R11). `Outdated` arrives as an error instead.
+    pub reply: RegistrationReply,
 }
 
 impl RegisterMessage {
@@ -146,7 +146,7 @@ impl From<&Registering> for RegisterMessage {
     }
 }
 
-/// Checks only the length of the address. Coordinators parse a [`RegisterMessage`].
+/// Checks the address's length, but not its syntax. Coordinators parse a [`RegisterMessage`].
 impl TryFrom<v1::RegisterRequest> for Registering {
     type Error = MalformedMessage;
 
