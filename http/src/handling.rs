@@ -54,7 +54,7 @@ pub(crate) struct RequestHandler<D: Database> {
     last_clean_up: Mutex<SystemInstant>,
 }
 
-/// Why the handler has returned no response.
+/// Why a request fails.
 pub(crate) enum Failure<E> {
     Refused(Refusal),
     /// The error of the inner service.

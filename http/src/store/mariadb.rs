@@ -18,8 +18,10 @@ use unanimo_messages::{BoxError, Connection, Sql, Value};
 use super::{DELETE_BATCH, KeyState, halves};
 use crate::identity::{Identity, KeyId};
 
-/// Disables autocommit, which would commit the statements that a handler runs after the server has rolled back.
-pub(super) const SESSION: &str = "set autocommit = 0";
+/// Disables autocommit, which would commit the statements that a handler runs after the server has rolled back. Also rules out dirty
+/// reads, with which a duplicate would take a running request for one that has lost its response.
+pub(super) const SESSION: &str =
+    "set autocommit = 0, tx_isolation = replace(@@tx_isolation, 'UNCOMMITTED', 'COMMITTED')";
 
 /// Sets the idle transaction timeout, and the statement timeout unless the service sets its own.
 const SET_TIMEOUTS: &str = "set idle_transaction_timeout = ?, \

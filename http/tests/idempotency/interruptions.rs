@@ -3,17 +3,24 @@
 use std::time::{Duration, Instant};
 
 use http::header::RETRY_AFTER;
+use local_processes::MariaDbServer;
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::{TcpListener, TcpStream};
+use tokio::task::block_in_place;
 use unanimo_http::{Dialect, IdempotencyOptions};
 
 use crate::guarantees::drop_at_each_await;
 use crate::kills::{kill_while_serving, serve_as_child};
+use crate::servers::folder;
 use crate::shop::{Shop, long_timeouts, order, send};
+use crate::world::World;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_duplicate_is_refused_while_the_original_is_in_flight() {
-    for shop in Shop::both("in_progress").await {
+    let dirty_reads = [("transaction-isolation", "read-uncommitted")];
+    let server = block_in_place(|| MariaDbServer::start(&folder("dirty_reads"), &dirty_reads)).unwrap();
+    let dirty = Shop::new(World::at(server.url("main"), Dialect::MariaDb).await).await;
+    for shop in Shop::both("in_progress").await.into_iter().chain([dirty]) {
         for (number, wait) in [(1, Duration::ZERO), (2, Duration::from_secs(1))] {
             let options = IdempotencyOptions {
                 wait,
