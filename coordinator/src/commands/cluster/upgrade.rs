@@ -23,7 +23,6 @@ fn describe(view: &ClusterView, participants: &[v1::ParticipantStatus]) -> Strin
     };
     let supported = view.answering().map(|(_, status)| status.highest_level);
     let highest = supported.max().unwrap_or(known.highest_level);
-    // Writing to a string does not fail.
     let mut text = format!(
         "cluster      {}, level {} of {highest}\n",
         known.cluster, known.level
@@ -33,6 +32,7 @@ fn describe(view: &ClusterView, participants: &[v1::ParticipantStatus]) -> Strin
         id, address, answer, ..
     } in &view.nodes
     {
+        // Writing to a string does not fail.
         let _ = match answer {
             Ok(answer) => {
                 let status = &answer.status;
@@ -60,7 +60,7 @@ fn describe(view: &ClusterView, participants: &[v1::ParticipantStatus]) -> Strin
         let version = describe_version(&known.version);
         let _ = writeln!(text, "participant  {}: {version}", known.participant);
     }
-    if known.level >= highest && versions.len() > 1 {
+    if versions.len() > 1 && (known.level >= highest || waits_for.is_empty()) {
         waits_for.push("run one version on all nodes".to_owned());
     }
     let next = match waits_for.as_slice() {
@@ -128,6 +128,7 @@ mod tests {
                 [(Some(4), "abc"), (Some(4), "abc")],
                 "run `unanimo upgrade finish`",
             ),
+            (3, [(Some(4), "abc"), (Some(4), "def")], "run one version"),
             (4, [(Some(4), "abc"), (None, "")], "start node 2, or"),
             (4, [(Some(4), "abc"), (Some(4), "abc")], "none"),
             (
