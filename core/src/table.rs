@@ -394,7 +394,7 @@ impl DecisionTable {
                 Change::Released(slot, _) => drop(self.bindings.remove(&slot)),
                 Change::Settings(settings) => self.settings = Some(settings),
                 Change::Audited(entry) => drop(self.audit_trail.insert(entry.id(), entry)),
-                Change::AuditDisplaced(id) => drop(self.audit_trail.remove(&id)),
+                Change::AuditEvicted(id) => drop(self.audit_trail.remove(&id)),
                 Change::Revoked(serial, revocation) => drop(self.revoked.insert(serial, revocation)),
                 Change::RevocationEnded(serial) => drop(self.revoked.remove(&serial)),
             }

@@ -51,10 +51,6 @@ pub(crate) enum Event<'a> {
         node: Node,
         incarnation: u32,
     },
-    Stopped {
-        node: Node,
-        why: &'static str,
-    },
     /// The participant takes its data for an old copy, and stops.
     Outdated {
         node: Node,

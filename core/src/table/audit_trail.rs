@@ -17,9 +17,9 @@ pub(super) fn add(known: &BTreeSet<AuditId>, entry: &AuditEntry) -> Vec<Change> 
     if known.contains(&id) || oldest.is_some_and(|oldest| id < *oldest) {
         return Vec::new();
     }
-    let displaced = oldest.map(|oldest| Change::AuditDisplaced(*oldest));
+    let evicted = oldest.map(|oldest| Change::AuditEvicted(*oldest));
     let added = Change::Audited(entry.clone());
-    displaced.into_iter().chain([added]).collect()
+    evicted.into_iter().chain([added]).collect()
 }
 
 #[cfg(test)]

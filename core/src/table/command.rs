@@ -172,7 +172,7 @@ pub enum Change {
     /// An entry is added to the audit trail.
     Audited(AuditEntry),
     /// An entry is removed from the audit trail.
-    AuditDisplaced(AuditId),
+    AuditEvicted(AuditId),
     /// A certificate is revoked until it expires.
     Revoked(SerialNumber, Revocation),
     /// A revocation is removed, because the certificate has expired or an operator has undone the revocation.

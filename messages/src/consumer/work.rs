@@ -216,7 +216,7 @@ impl<D: Database> Work<D> {
                 }
             }
         }
-        let stored = self.queue.set_aside(delivered, &reason).await;
+        let stored = self.queue.store_dead_letter(delivered, &reason).await;
         stored.map_err(SettleError::NotStored)?;
         self.metrics.set_aside();
         Ok(Outcome::SetAside)
@@ -310,7 +310,7 @@ impl<D: Database> Work<D> {
 
     /// Decides when a dead letter is retried.
     pub(super) fn reason<'a>(&self, error: &'a AttemptError, attempts: u32) -> Reason<'a> {
-        let (error, pause) = match error {
+        let (error, backoff) = match error {
             AttemptError::Transient(error) if attempts < self.options.attempts => {
                 (error, Some(self.options.backoff_after(attempts)))
             }
@@ -319,7 +319,7 @@ impl<D: Database> Work<D> {
         Reason {
             error,
             attempts,
-            pause,
+            backoff,
         }
     }
 
@@ -327,9 +327,9 @@ impl<D: Database> Work<D> {
     pub(super) fn log_failure(&self, message: &Message, reason: &Reason<'_>) {
         let (consumer, id, key) = (self.inbox.consumer(), &message.id, &message.key);
         let (error, attempts) = (reason.error, reason.attempts);
-        match reason.pause {
-            Some(pause) => tracing::warn!(
-                %consumer, message = %id, %key, %error, attempts, ?pause,
+        match reason.backoff {
+            Some(backoff) => tracing::warn!(
+                %consumer, message = %id, %key, %error, attempts, pause = ?backoff,
                 "message failed; its key is blocked until a retry succeeds"
             ),
             None => tracing::error!(

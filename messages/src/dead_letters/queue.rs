@@ -51,12 +51,12 @@ pub(crate) struct Reason<'a> {
     pub(crate) error: &'a str,
     pub(crate) attempts: u32,
     /// The backoff before the next attempt. None if the message waits for an operator.
-    pub(crate) pause: Option<Duration>,
+    pub(crate) backoff: Option<Duration>,
 }
 
 impl Reason<'_> {
     fn due(&self) -> i64 {
-        self.pause.map_or(NEVER, micros_after)
+        self.backoff.map_or(NEVER, micros_after)
     }
 }
 
@@ -73,6 +73,7 @@ impl<D: Database> Queue<D> {
     /// Whether the effects of a message are committed.
     pub(crate) async fn has_handled(&self, inbox: &Inbox, message: &Message) -> Result<bool, BoxError> {
         with_default_timeout(async {
+            // The connection leaves the pool, because the probe may wait for a delivery in doubt.
             let lease = self.pool.take().await?;
             inbox.has(lease.into_connection(), message).await
         })
@@ -109,7 +110,7 @@ impl<D: Database> Queue<D> {
         Ok(rows.first().map_or(0, |row| row.integer(0).unsigned_abs()))
     }
 
-    /// Whether another message blocks the key of this one.
+    /// Whether a dead letter blocks this message's key.
     pub(crate) async fn is_blocked(&self, delivered: &MessageResult) -> Result<bool, BoxError> {
         if !self.is_any_blocked().await? {
             return Ok(false);
@@ -158,7 +159,7 @@ impl<D: Database> Queue<D> {
 
     /// Stores a dead letter, which blocks its key. If another process has already blocked the key, the message is queued behind the first
     /// one.
-    pub(crate) async fn set_aside(
+    pub(crate) async fn store_dead_letter(
         &self,
         delivered: &MessageResult,
         reason: &Reason<'_>,
@@ -249,7 +250,7 @@ impl<D: Database> Queue<D> {
         .await
     }
 
-    /// Extends a claim for this long from now. False if another process or an operator has taken it.
+    /// Sets a claim to expire after `lease_time`. False if another process or an operator has taken it.
     pub(crate) async fn renew(&self, claim: &mut Claim, lease_time: Duration) -> Result<bool, BoxError> {
         with_default_timeout(async {
             let mut lease = self.pool.take().await?;

@@ -50,7 +50,6 @@ impl fmt::Display for Line<'_> {
                 None => write!(f, "{node} crashes, {lost} entries lost"),
             },
             Event::Started { node, incarnation } => write!(f, "{node} starts, incarnation {incarnation}"),
-            Event::Stopped { node, why } => write!(f, "{node} stops: {why}"),
             Event::Outdated { node } => write!(f, "{node} stops: its data is an old copy"),
             Event::DiskReplaced { node, end, old } => {
                 let what = if *old { "an old copy" } else { "its newest disk" };
@@ -181,7 +180,7 @@ impl fmt::Display for Line<'_> {
             }
             Event::Synced { at, upto } => write!(f, "{} syncs up to @{upto}", p(at)),
             Event::OnDisk { at, position, .. } => write!(f, "{} @{position} is on disk", p(at)),
-            Event::SyncFailed { node } => write!(f, "{node}: a forced write fails"),
+            Event::SyncFailed { node } => write!(f, "{node} stops: a forced write fails"),
             Event::WorkBegan {
                 at,
                 transaction,

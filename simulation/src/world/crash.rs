@@ -99,8 +99,6 @@ impl World {
         self.observer.fault(FaultCounter::FailedSync);
         self.observer.record_event(&Event::SyncFailed { node });
         self.observer.sometimes(Sometimes::DiskFailedAndNodeStopped);
-        let why = "its disk has failed";
-        self.observer.record_event(&Event::Stopped { node, why });
         self.crash(node, down_ms, 0);
         true
     }

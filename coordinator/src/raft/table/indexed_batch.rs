@@ -129,7 +129,7 @@ impl<'a> IndexedBatch<'a> {
                 self.batch.remove(revoked_key(&serial));
                 Arc::make_mut(&mut self.lists.revoked).remove(&serial);
             }
-            Change::AuditDisplaced(id) => {
+            Change::AuditEvicted(id) => {
                 self.bytes += KEY_BYTES;
                 self.batch.remove(audit_key(id));
                 Arc::make_mut(&mut self.lists.audited).remove(&id);
