@@ -11,14 +11,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use unanimo_core::participant::shared_commit_witness;
-use unanimo_core::{BUSY, Generation, Operation, Resolution, TransactionId, error_chain};
+use unanimo_core::{BUSY, Generation, Operation, Resolution, TransactionId};
 
 pub(crate) use self::shared::{JournaledBranch, MAX_POLL_BACKOFF, POLL_INTERVAL};
 use super::any_resource_manager::AnyResourceManager;
 use super::restore::HoldRestorer;
 use super::shared_calls::{LOCKED, SharedCalls};
 use super::stuck::{Release, StuckBranches, StuckCall};
-use super::supervisor::{CallFailure, CallSupervisor, truncated};
+use super::supervisor::{CallFailure, CallSupervisor, error_text, truncate_reason};
 use crate::lifecycle::Lifecycle;
 use crate::resource_error::OtherHolder;
 use crate::shared_journal::UNREGISTERED;
@@ -100,7 +100,7 @@ impl ResourceCalls {
         Some(match self.try_prepare(transaction, operation).await? {
             PrepareAttempt::Conclusive(resolution) => resolution,
             PrepareAttempt::UncheckedNo { reason } | PrepareAttempt::Retryable { reason } => Resolution::No {
-                reason: truncated(reason),
+                reason: truncate_reason(reason),
             },
         })
     }
@@ -136,7 +136,7 @@ impl ResourceCalls {
                 return Some(PrepareAttempt::UncheckedNo { reason });
             }
             Ok(Preparation::No { reason }) => Resolution::No {
-                reason: truncated(reason),
+                reason: truncate_reason(reason),
             },
             Err(failure) => {
                 let is_unavailable = matches!(failure, CallFailure::Unavailable(_));
@@ -183,7 +183,7 @@ impl ResourceCalls {
             Err(failure) => self.supervisor.reason_if_survivable(failure)?,
         };
         Some(Resolution::No {
-            reason: truncated(reason),
+            reason: truncate_reason(reason),
         })
     }
 
@@ -209,7 +209,7 @@ impl ResourceCalls {
             Err(failure) => (self.supervisor.reason_if_survivable(failure)?, held),
         };
         Some(Resolution::NoWithHolds {
-            reason: truncated(reason),
+            reason: truncate_reason(reason),
             redo,
         })
     }
@@ -379,7 +379,7 @@ impl ResourceCalls {
                 self.wait_for_operator(transaction, what, error).await
             }
             CallFailure::Failed(failure) => {
-                let error = error_chain(&*failure);
+                let error = error_text(&*failure);
                 if self.has_lost_promise(transaction, redo).await {
                     return self.wait_for_operator(transaction, what, error).await;
                 }

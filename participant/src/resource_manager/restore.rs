@@ -8,14 +8,14 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use unanimo_core::TransactionId;
 use unanimo_core::participant::{Backoff, RecoveredBranch};
-use unanimo_core::{TransactionId, error_chain};
 
 use super::any_resource_manager::AnyResourceManager;
 use super::api::Settlement;
 use super::missing_holds::{MissingHold, MissingHolds};
 use super::stuck::{NotSetAside, RESTORE_FAILED, Release, StuckBranches, StuckCall};
-use super::supervisor::{BoxError, CallFailure, CallSupervisor};
+use super::supervisor::{BoxError, CallFailure, CallSupervisor, error_text};
 use crate::lifecycle::Lifecycle;
 
 /// How many panics of `restore` one start retries; a further panic counts as a failure. With backoff, these retries take a few seconds.
@@ -70,7 +70,7 @@ impl HoldRestorer {
             missing.promises.push(MissingHold {
                 transaction,
                 redo: redo.clone(),
-                error: error_chain(&*failure),
+                error: error_text(&*failure),
                 is_lost,
                 is_aborted: false,
             });
@@ -120,7 +120,7 @@ impl HoldRestorer {
     /// Stops the participant because of branches that fail for the first time, and records them for the next start.
     async fn fail_start(&self, mut failures: Vec<(TransactionId, BoxError)>) -> Option<()> {
         let noted = failures.iter().map(|(transaction, failure)| {
-            let error = error_chain(&**failure);
+            let error = error_text(&**failure);
             tracing::error!(%transaction, %error, "cannot restore the holds of a promise; restart the service");
             (*transaction, format!("{RESTORE_FAILED}{error}"))
         });
@@ -210,7 +210,7 @@ impl HoldRestorer {
                 if matches!(failure, CallFailure::Unavailable(_)) {
                     missing.failed_rounds = 0;
                 }
-                promise.error = error_chain(&*failure.into_error());
+                promise.error = error_text(&*failure.into_error());
                 false
             }
         }

@@ -27,6 +27,9 @@ const INITIAL_BACKOFF: Duration = Duration::from_millis(10);
 /// initiator.
 const REASON_BYTES: usize = 1024;
 
+/// Maximum length of a call's error, which is logged, kept for each stuck branch, and sent to operators.
+const ERROR_BYTES: usize = 8 * 1024;
+
 /// The error of a resource manager.
 pub(super) type BoxError = Box<dyn Error + Send + Sync>;
 
@@ -144,7 +147,7 @@ impl CallSupervisor {
         let store = Arc::clone(&self.store);
         let noted = run_blocking(self.disk_executor, move || {
             let failures = failures.into_iter();
-            store.record_failures(failures.map(|(transaction, error)| (transaction, truncated(error))))
+            store.record_failures(failures.map(|(transaction, error)| (transaction, truncate_reason(error))))
         });
         if let Err(error) = noted.await {
             tracing::warn!(%error, "cannot record a failure; the next start may stop for the same reason");
@@ -195,13 +198,15 @@ impl CallSupervisor {
     ) -> Result<T, CallFailure> {
         let failure = match AssertUnwindSafe(call).catch_unwind().await {
             Ok(Ok(done)) => return Ok(done),
-            Ok(Err(error @ ResourceError::Unavailable { .. })) => CallFailure::Unavailable(error.to_string()),
+            Ok(Err(error @ ResourceError::Unavailable { .. })) => {
+                CallFailure::Unavailable(error_text(&error))
+            }
             Ok(Err(ResourceError::Failed { source })) if source.is::<LostPromise>() => {
-                return Err(CallFailure::PromiseLost(error_chain(&*source)));
+                return Err(CallFailure::PromiseLost(error_text(&*source)));
             }
             Ok(Err(ResourceError::Failed { source })) => return Err(CallFailure::Failed(source)),
             Err(panic) => {
-                let message = panic_text(panic.as_ref());
+                let message = truncate(panic_text(panic.as_ref()).to_owned(), ERROR_BYTES);
                 CallFailure::Panicked(format!("the resource manager panicked: {message}"))
             }
         };
@@ -228,13 +233,22 @@ pub fn panic_text(panic: &(dyn Any + Send)) -> &str {
         .unwrap_or("without a message")
 }
 
-pub(super) fn truncated(mut reason: String) -> String {
-    if reason.len() > REASON_BYTES {
-        let boundary = (0..=REASON_BYTES).rev().find(|at| reason.is_char_boundary(*at));
-        reason.truncate(boundary.unwrap_or(0));
-        reason.push('…');
+/// An error of the resource manager with its causes, within [`ERROR_BYTES`].
+pub(super) fn error_text(error: &(dyn Error + 'static)) -> String {
+    truncate(error_chain(error), ERROR_BYTES)
+}
+
+pub(super) fn truncate_reason(reason: String) -> String {
+    truncate(reason, REASON_BYTES)
+}
+
+/// Copies the start of a long text, so that its allocation is freed.
+fn truncate(text: String, max_bytes: usize) -> String {
+    if text.len() <= max_bytes {
+        return text;
     }
-    reason
+    let start = (0..=max_bytes).rev().find_map(|end| text.get(..end));
+    format!("{}…", start.unwrap_or_default())
 }
 
 #[cfg(test)]
@@ -243,9 +257,13 @@ mod tests {
 
     #[test]
     fn a_long_reason_is_truncated_at_a_char_boundary() {
-        assert_eq!(truncated("insufficient funds".to_owned()), "insufficient funds");
-        let cut = truncated(format!("x{}", "ä".repeat(1000)));
+        assert_eq!(
+            truncate_reason("insufficient funds".to_owned()),
+            "insufficient funds"
+        );
+        let cut = truncate_reason(format!("x{}", "ä".repeat(1000)));
         assert_eq!(cut.len(), 1 + 511 * 2 + "…".len());
         assert!(cut.ends_with("ä…"));
+        assert!(truncate_reason("x".repeat(1 << 20)).capacity() < 4 * REASON_BYTES);
     }
 }

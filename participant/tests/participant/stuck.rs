@@ -567,3 +567,16 @@ async fn an_operator_releases_an_unpromised_transaction_before_any_promise_has_e
     peer.abort(transaction(1)).await.unwrap();
     assert_eq!(participant.statistics().in_flight, 0);
 }
+
+#[tokio::test]
+async fn a_stuck_branch_keeps_only_the_start_of_a_huge_error() {
+    let world = World::new();
+    let (participant, peer) = world.start().await;
+    peer.yes(transaction(1)).await;
+    peer.yes(transaction(2)).await;
+    world
+        .recorder
+        .fail_always(Call::Commit, transaction(1), Failure::HugeError);
+    assert_set_aside(&participant, &peer, StuckCall::Commit).await;
+    assert_eq!(participant.stuck_branches()[0].error.len(), 8 * 1024 + "…".len());
+}

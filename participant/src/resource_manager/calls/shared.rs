@@ -21,7 +21,7 @@ use crate::ResourceError;
 use crate::peers::PeerAnswer;
 use crate::resource_error::OtherHolder;
 use crate::resource_manager::shared_calls::{LOCKED, SharedCalls};
-use crate::resource_manager::supervisor::truncated;
+use crate::resource_manager::supervisor::truncate_reason;
 use crate::shared_journal::{CLOSED, Lookup, Promise, SharedState};
 
 /// Poll interval while another process works on a transaction.
@@ -100,7 +100,7 @@ impl ResourceCalls {
                 }
                 PrepareAttempt::Conclusive(without_holds) => return Some(without_holds),
                 PrepareAttempt::UncheckedNo { reason } => {
-                    let reason = truncated(reason);
+                    let reason = truncate_reason(reason);
                     let found =
                         Box::pin(self.find_after_holder(shared, transaction, request.deadline)).await?;
                     return Some(found.into_resolution().unwrap_or(Resolution::No { reason }));
@@ -113,7 +113,7 @@ impl ResourceCalls {
             let remaining = request.deadline.since(shared.clock.now());
             if remaining.is_zero() {
                 let reason = match reason.starts_with(BUSY) {
-                    true => truncated(reason),
+                    true => truncate_reason(reason),
                     false => format!("{BUSY} another process of the participant is handling the transaction"),
                 };
                 return Some(Resolution::No { reason });
@@ -223,7 +223,7 @@ impl ResourceCalls {
         let reason = match self.supervisor.attempt(transaction, "lock", call).await {
             Ok(Ok(())) => return Some(Resolution::Yes { redo }),
             Ok(Err(elsewhere)) => elsewhere,
-            Err(failure) => truncated(self.supervisor.reason_if_survivable(failure)?),
+            Err(failure) => truncate_reason(self.supervisor.reason_if_survivable(failure)?),
         };
         Some(Resolution::NoWithHolds { reason, redo })
     }
@@ -239,7 +239,7 @@ impl ResourceCalls {
             Ok(false) => Err(format!(
                 "{BUSY} the connection that held this process's lock on the transaction was lost"
             )),
-            Err(failure) => Err(truncated(self.supervisor.reason_if_survivable(failure)?)),
+            Err(failure) => Err(truncate_reason(self.supervisor.reason_if_survivable(failure)?)),
         })
     }
 
@@ -281,7 +281,7 @@ impl ResourceCalls {
         let record = encode_shared_promise(transaction, &prepared, identity);
         let call = async { shared.journal.promise(transaction, hash, record).await };
         let no = |reason| Resolution::NoWithHolds {
-            reason: truncated(reason),
+            reason: truncate_reason(reason),
             redo: held,
         };
         let promised = self.supervisor.attempt(transaction, "promise", call).await;

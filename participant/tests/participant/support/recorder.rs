@@ -79,6 +79,8 @@ pub(crate) enum Failure {
     Broken,
     Panic,
     PromiseLost,
+    /// A lost promise whose error exceeds the size of a message.
+    HugeError,
 }
 
 impl Recorder {
@@ -258,6 +260,7 @@ impl Recorder {
             }
             Some(Failure::Broken) => Err(ResourceError::failed(DatabaseError::new("simulated failure"))),
             Some(Failure::Panic) => panic!("simulated panic"),
+            Some(Failure::HugeError) => Err(ResourceError::promise_lost("db error: ".repeat(500_000))),
             Some(Failure::PromiseLost) => Err(ResourceError::promise_lost(DatabaseError::new(
                 "rolled back by hand",
             ))),
