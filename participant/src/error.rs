@@ -134,6 +134,13 @@ pub enum StartError {
          (`ResourceManager::shared_journal`)"
     )]
     NoJournal,
+    /// There is both a data folder and a database for the journal. The resource manager would expect promises through its shared journal,
+    /// so a Yes would not be durable.
+    #[error(
+        "the participant has a data folder, but its resource manager is set up for a participant without one: connect to the database \
+         with the same ParticipantOptions that start the participant, and leave `shares_journal` unchanged"
+    )]
+    TwoJournals,
     /// The address is unspecified, such as `0.0.0.0`. The cluster could not tell the participant's processes apart by it.
     #[error("the address {address} names no host: use the address at which coordinators reach this process")]
     NoHost {

@@ -31,9 +31,10 @@ pub struct ParticipantOptions {
     /// Limits of a request, the same as the cluster's.
     pub request: Limits,
     /// Maximum length of a redo in bytes; a longer one makes the branch vote No. Default 64 KiB: every Yes forces its redo to disk.
+    /// `usize::MAX` stands for half a [segment](Self::segment_bytes).
     pub redo_bytes: usize,
     /// Maximum callers that wait for one branch's vote, or for its acknowledgement. Callers retry while their
-    /// first call still waits, so a few waiters are normal. Default 32.
+    /// first call still waits, so a few waiters are normal. Default 32, at least 1.
     pub waiters_per_branch: usize,
     /// Maximum finished branches in memory that await the branch table. Above this limit new transactions are refused until the table
     /// catches up. Default 65 536, some tens of megabytes.
@@ -55,7 +56,7 @@ pub struct ParticipantOptions {
     /// calls.
     pub inquiry_pause_max: Duration,
     /// Maximum backoff after `Unavailable` from the resource manager, and between two attempts to register. A registered participant checks
-    /// its registration at intervals of 30 times this value. Default 1 s.
+    /// its registration at intervals of 30 times this value, and at least 50 ms. Default 1 s.
     pub retry_pause_max: Duration,
     /// How long a `Prepare` waits for the vote after the voting deadline. Then the caller receives a retryable error, and the
     /// branch continues. Default 200 ms, for messages in transit.

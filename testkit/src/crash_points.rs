@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::{Notify, watch};
+use unanimo_participant::shared_journal::SharedJournal;
 use unanimo_participant::{
     Bytes, Durable, LockHolder, Preparation, ResourceError, ResourceManager, Settlement, TransactionId,
 };
@@ -200,5 +201,9 @@ impl<M: ResourceManager> ResourceManager for WatchedManager<M> {
 
     async fn lock_holders(&self, transaction: TransactionId) -> Result<Vec<LockHolder>, ResourceError> {
         self.manager.lock_holders(transaction).await
+    }
+
+    fn shared_journal(&self) -> Option<Arc<dyn SharedJournal>> {
+        self.manager.shared_journal()
     }
 }

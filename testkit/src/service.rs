@@ -18,7 +18,8 @@ pub trait Service: Send + Sync + 'static {
     /// The resource manager under test, which a crash drops.
     type Manager: ResourceManager;
 
-    /// Opens the data, at the first start and after a crash.
+    /// Opens the data, at the first start and after a crash. The kit's participant has a data folder, so a database adapter needs options
+    /// from `ParticipantOptions::new`.
     ///
     /// # Errors
     ///

@@ -26,7 +26,7 @@ pub(super) const INITIAL_BACKOFF: Duration = Duration::from_millis(50);
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Interval of the checks that this process is still the registered one, in multiples of the maximum backoff.
-pub(super) const CHECK_INTERVAL_FACTOR: u32 = 30;
+const CHECK_INTERVAL_FACTOR: u32 = 30;
 
 /// The participant stops after this many refusals since its last successful registration. Fewer refusals may come from a race, or from one
 /// misconfigured node. With the backoff, reaching the limit takes some seconds.
@@ -65,6 +65,11 @@ impl Refusals {
             _ => reason.is_final(),
         }
     }
+}
+
+/// Interval after which a process checks its registration again. The minimum prevents a busy loop if the backoff is zero.
+pub(super) fn check_interval(options: &ParticipantOptions) -> Duration {
+    INITIAL_BACKOFF.max(options.retry_pause_max.saturating_mul(CHECK_INTERVAL_FACTOR))
 }
 
 /// Makes one registration call, and adopts the cluster's list of revoked certificates.
@@ -202,7 +207,7 @@ impl Registrar {
     /// Stops the participant when the cluster has registered a replacement: another process that runs from a copy of the data folder.
     /// Coordinators do not call the replaced process, and its prepared branches do not count.
     async fn watch_for_replacement(&self) {
-        let interval = self.options.retry_pause_max.saturating_mul(CHECK_INTERVAL_FACTOR);
+        let interval = check_interval(&self.options);
         let address = self.options.address.parse::<Address>();
         let is_unspecified = address.is_ok_and(|address| address.is_unspecified());
         let mut other_cluster_backoff = Backoff::new(INITIAL_BACKOFF, interval);
@@ -301,5 +306,19 @@ impl Registrar {
             purpose,
         };
         register_once(&self.client, self.credentials.as_ref(), &registering).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_check_interval_follows_the_backoff_but_is_never_zero() {
+        let (cluster, name) = ("test".parse().unwrap(), "stock".parse().unwrap());
+        let mut options = ParticipantOptions::without_folder(cluster, name, "127.0.0.1:9", ["127.0.0.1:9"]);
+        assert_eq!(check_interval(&options), Duration::from_secs(30));
+        options.retry_pause_max = Duration::ZERO;
+        assert_eq!(check_interval(&options), Duration::from_millis(50));
     }
 }

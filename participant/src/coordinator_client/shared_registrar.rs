@@ -16,7 +16,7 @@ use unanimo_proto::transport::Credentials;
 use unanimo_proto::{ErrorReason, RegisterMessage, RegistrationReceipt};
 
 use super::registration::{
-    CHECK_INTERVAL_FACTOR, INITIAL_BACKOFF, Refusals, WITHOUT_IDENTITY, called_by_other_cluster,
+    INITIAL_BACKOFF, Refusals, WITHOUT_IDENTITY, called_by_other_cluster, check_interval,
     log_cluster_replacement, missing_position, register_once,
 };
 use crate::backoff::Jitter;
@@ -77,7 +77,7 @@ impl SharedRegistrar {
     async fn keep_registered(&self) {
         let (mut registered, mut refusals, mut overtaken) = (None, Refusals::default(), 0);
         let mut backoff = Backoff::new(INITIAL_BACKOFF, self.options.retry_pause_max);
-        let initial_backoff = || Backoff::new(INITIAL_BACKOFF, self.check_interval());
+        let initial_backoff = || Backoff::new(INITIAL_BACKOFF, check_interval(&self.options));
         let mut other_cluster = pin!(self.wait_for_other_cluster(initial_backoff()));
         let mut cluster = self.identity.known();
         let mut state = self.heartbeats.request().await;
@@ -140,11 +140,6 @@ impl SharedRegistrar {
         backoff
     }
 
-    /// Interval after which the process checks its registration again.
-    fn check_interval(&self) -> Duration {
-        self.options.retry_pause_max.saturating_mul(CHECK_INTERVAL_FACTOR)
-    }
-
     /// Registers the participant if the state of a heartbeat shows that this is due.
     async fn register_if_due(
         &self,
@@ -158,7 +153,7 @@ impl SharedRegistrar {
         let generation = state.witness.generation;
         let is_known = registered.as_ref().is_some_and(|last| {
             let is_same = last.generation == generation && last.addresses == state.addresses;
-            is_same && state.is_confirmed && last.at.elapsed() < self.check_interval()
+            is_same && state.is_confirmed && last.at.elapsed() < check_interval(&self.options)
         });
         if is_known {
             return RegistrationOutcome::Registered;

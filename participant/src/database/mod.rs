@@ -21,7 +21,7 @@ pub use expired_holds::HoldSearch;
 pub use fencing::{LocalHealth, log_fencing};
 pub use handlers::{Handlers, Ticket, is_ticket};
 pub use hold_expiry::HoldExpiry;
-pub use idle_connections::IdleConnections;
+pub use idle_connections::{IdleConnections, pool_size};
 pub use lockout::{LoginWatch, admit_heartbeat};
 pub use promise_checks::{count_lost, count_reappeared};
 pub use sweep::{abort_interrupted, sweep};

@@ -93,6 +93,11 @@ impl Assembly {
         ] {
             *timeout = MAX_TIMEOUT.min(*timeout);
         }
+        // Zero would refuse every decision.
+        options.waiters_per_branch = options.waiters_per_branch.max(1);
+        if options.redo_bytes == usize::MAX {
+            options.redo_bytes = usize::try_from(options.segment_bytes / 2).unwrap_or(usize::MAX / 2);
+        }
         match &credentials {
             Some(credentials) => {
                 check_certificate(&options, credentials)?;
@@ -106,7 +111,7 @@ impl Assembly {
             None => {}
         }
         let identity = IdentityHeader::of(Caller::Participant);
-        let shared_calls = shared_calls(&options, &parts, manager.as_ref(), &identity);
+        let shared_calls = shared_calls(&options, &parts, manager.as_ref(), &identity)?;
         if shared_calls.is_some() && address.is_unspecified() {
             let address = options.address;
             return Err(StartError::NoHost { address });
@@ -281,22 +286,19 @@ fn shared_calls(
     parts: &Parts,
     manager: &dyn AnyResourceManager,
     identity: &IdentityHeader,
-) -> Option<Arc<SharedCalls>> {
-    // The options, not `parts`, determine whether the journal is shared, because a simulation injects its own parts.
+) -> Result<Option<Arc<SharedCalls>>, StartError> {
+    let Some(journal) = manager.shared_journal() else {
+        return Ok(None);
+    };
+    // The options, not `parts`, determine whether there is a folder, because a simulation injects its own parts.
     if options.has_folder() {
-        return None;
+        return Err(StartError::TwoJournals);
     }
-    let journal = manager.shared_journal()?;
     let (name, clock) = (options.name.clone(), Arc::clone(&parts.clock));
     let (cluster, connector) = (options.cluster.clone(), Arc::clone(&parts.connector));
     let peers = Peers::new(cluster, identity.clone(), name, connector, Arc::clone(&clock));
-    Some(Arc::new(SharedCalls::new(
-        journal,
-        peers,
-        options,
-        clock,
-        identity.clone(),
-    )))
+    let calls = SharedCalls::new(journal, peers, options, clock, identity.clone());
+    Ok(Some(Arc::new(calls)))
 }
 
 fn check_certificate(options: &ParticipantOptions, credentials: &Credentials) -> Result<(), StartError> {

@@ -373,7 +373,7 @@ pub trait ResourceManager: Send + Sync + 'static {
 
     /// The journal that the participant's processes share in the database of this resource manager, for a participant without a data folder
     /// ([`ParticipantOptions::without_folder`](crate::ParticipantOptions::without_folder)). Adapters for databases have one; a resource
-    /// manager that wraps another one has to forward this call.
+    /// manager that wraps another one has to forward this call. A participant with a data folder starts only if this is `None`.
     fn shared_journal(&self) -> Option<Arc<dyn SharedJournal>> {
         None
     }

@@ -739,6 +739,17 @@ async fn a_shutdown_waits_for_a_resource_manager_that_blocks_its_thread() {
 }
 
 #[tokio::test]
+async fn a_branch_commits_with_unlimited_redos_and_no_waiters() {
+    let world = World::new();
+    let mut options = world.options();
+    (options.redo_bytes, options.waiters_per_branch) = (usize::MAX, 0);
+    let (_participant, peer) = world.start_with(options).await;
+    peer.yes(transaction(1)).await;
+    peer.commit(transaction(1)).await.unwrap();
+    assert_eq!(world.recorder.applied(transaction(1)), 1);
+}
+
+#[tokio::test]
 async fn timeouts_may_be_unlimited() {
     let world = World::new();
     let mut options = world.options();

@@ -8,6 +8,7 @@ mod relays;
 mod repeated_work;
 mod restored_cluster;
 mod rolling_restart;
+mod startup;
 mod votes;
 
 use std::collections::BTreeMap;

@@ -7,6 +7,7 @@ use mysql_async::Opts;
 use thiserror::Error;
 use unanimo_core::error_chain;
 use unanimo_participant::ParticipantOptions;
+use unanimo_participant::database::pool_size;
 
 use crate::branch::database::{Database, Promises};
 use crate::check::{ServerError, check, check_xa, with_check_timeout};
@@ -98,7 +99,9 @@ impl MariaDb {
     /// # Errors
     ///
     /// As [`connect`](Self::connect).
-    pub async fn connect_with(options: MariaDbOptions) -> Result<Self, ConnectError> {
+    pub async fn connect_with(mut options: MariaDbOptions) -> Result<Self, ConnectError> {
+        options.connections = pool_size(options.connections);
+        options.finishing_connections = pool_size(options.finishing_connections);
         let (target, database) = parse(
             &options.url,
             options.issuers.as_deref(),

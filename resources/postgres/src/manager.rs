@@ -7,7 +7,7 @@ use serde::de::DeserializeOwned;
 use thiserror::Error;
 use tokio::sync::oneshot;
 use unanimo_core::Vote;
-use unanimo_participant::database::{Handlers, is_ticket};
+use unanimo_participant::database::{Handlers, is_ticket, pool_size};
 use unanimo_participant::shared_journal::SharedJournal;
 use unanimo_participant::{
     Bytes, Durable, Enlistment, JoinError, LockHolder, ParticipantOptions, Preparation, ResourceError,
@@ -93,6 +93,8 @@ impl<D: Driver> PostgresManager<D> {
     /// As [`connect`](Self::connect).
     pub async fn connect_with(mut options: PostgresOptions) -> Result<Self, ConnectError> {
         options.operation_timeout = options.operation_timeout.min(MAX_OPERATION_TIMEOUT);
+        options.connections = pool_size(options.connections);
+        options.finishing_connections = pool_size(options.finishing_connections);
         let ConnectionString { mut config, trust } = ConnectionString::parse(&options.url)?;
         let mut names = Names {
             cluster: options.cluster.clone(),

@@ -87,8 +87,7 @@ impl Database {
         );
         // Read committed takes no gap locks, which would block other reservations.
         let finishing = format!("{holds}, tx_isolation = 'read-committed'");
-        let pool =
-            |settings, size: usize| Pool::new(Arc::clone(&target), names.clone(), settings, size.max(1));
+        let pool = |settings, size: usize| Pool::new(Arc::clone(&target), names.clone(), settings, size);
         Self {
             branches: Branches::default(),
             holds: pool(holds, options.connections),

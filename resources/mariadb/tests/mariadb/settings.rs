@@ -471,3 +471,20 @@ async fn timeouts_may_be_unlimited() {
     let manager = world.reserving_with(options).await;
     commit(&manager, 1, yes(&manager, 1, take_lamp()).await).await;
 }
+
+#[tokio::test]
+async fn an_empty_mariadb_pool_gets_a_connection_and_an_unlimited_one_is_refused() {
+    let world = World::new("pool_sizes").await;
+    let mut options = world.options();
+    (options.connections, options.finishing_connections) = (usize::MAX, usize::MAX);
+    let error = MariaDb::connect_with(options.clone())
+        .await
+        .err()
+        .unwrap()
+        .to_string();
+    assert!(error.contains("max_connections"), "{error}");
+    (options.connections, options.finishing_connections) = (0, 0);
+    let manager = world.reserving_with(options).await;
+    commit(&manager, 1, yes(&manager, 1, take_lamp()).await).await;
+    assert_eq!(world.lamps().await, (19, 1));
+}

@@ -8,14 +8,17 @@ use crate::all_rules::{Vehicle, test};
 use crate::support::{Plan, Plans};
 
 /// A service that keeps reserved seats in the table `taken`, and occupied seats in `vehicles`.
-struct ReservationService(Vehicle);
+struct ReservationService {
+    vehicle: Vehicle,
+    shares_journal: bool,
+}
 
 impl ReservationService {
     fn plan(&self, [reserve, confirm, cancel]: [&str; 3], only_reads: bool) -> Bytes {
         let plan = Plan {
-            reserve: self.0.script(reserve),
-            confirm: self.0.script(confirm),
-            cancel: self.0.script(cancel),
+            reserve: self.vehicle.script(reserve),
+            confirm: self.vehicle.script(confirm),
+            cancel: self.vehicle.script(cancel),
             only_reads,
         };
         plan.bytes()
@@ -26,12 +29,14 @@ impl Service for ReservationService {
     type Manager = Reservations<Plans>;
 
     async fn open(&self, _: &Storage) -> Result<Self::Manager, OpenError> {
-        let postgres = Postgres::connect_with(self.0.options()?).await?;
+        let mut options = self.vehicle.options()?;
+        options.shares_journal = self.shares_journal;
+        let postgres = Postgres::connect_with(options).await?;
         Ok(postgres.reservation(Plans))
     }
 
     async fn effects(&self, _: &Self::Manager) -> String {
-        self.0.seated().await
+        self.vehicle.seated().await
     }
 
     fn operations(&self) -> Operations {
@@ -52,5 +57,17 @@ impl Service for ReservationService {
 
 #[test]
 fn reservations_keep_the_rules() {
-    test("testkit_reserving", ReservationService);
+    test("testkit_reserving", |vehicle| ReservationService {
+        vehicle,
+        shares_journal: false,
+    });
+}
+
+#[test]
+#[should_panic(expected = "its resource manager is set up for a participant without one")]
+fn the_testkit_refuses_an_adapter_with_a_shared_journal() {
+    test("testkit_shared", |vehicle| ReservationService {
+        vehicle,
+        shares_journal: true,
+    });
 }

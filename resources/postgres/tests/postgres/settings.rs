@@ -333,3 +333,16 @@ async fn timeouts_may_be_unlimited() {
     let manager = world.start_with(options).await;
     commit(&manager, 1, yes(&manager, 1, take_seat(1)).await).await;
 }
+
+#[tokio::test]
+async fn an_empty_postgres_pool_gets_a_connection_and_an_unlimited_one_is_refused() {
+    let world = World::new("pool_sizes").await;
+    let mut options = world.options();
+    (options.connections, options.finishing_connections) = (usize::MAX, usize::MAX);
+    let error = connect_error(options.clone()).await.to_string();
+    assert!(error.contains("max_connections"), "{error}");
+    (options.connections, options.finishing_connections) = (0, 0);
+    let manager = world.start_with(options).await;
+    commit(&manager, 1, yes(&manager, 1, take_seat(1)).await).await;
+    assert_eq!(world.taken().await, [1]);
+}

@@ -1,0 +1,18 @@
+//! The options and the resource manager have to agree on where the journal is.
+
+use unanimo_participant::{Participant, StartError};
+
+use super::Journal;
+use crate::support::World;
+
+#[tokio::test]
+async fn a_start_needs_either_a_folder_or_a_shared_journal() {
+    let (world, folder) = (World::new(), tempfile::tempdir().unwrap());
+    let mut options = world.options();
+    options.data = folder.path().to_owned();
+    let both = Participant::start(options.clone(), Journal::new()).await.err();
+    assert!(matches!(both, Some(StartError::TwoJournals)), "{both:?}");
+    options.data.clear();
+    let neither = Participant::start(options, world.recorder.clone()).await.err();
+    assert!(matches!(neither, Some(StartError::NoJournal)), "{neither:?}");
+}
