@@ -214,6 +214,7 @@ impl Server {
             &format!("{all} and wait_event is distinct from 'SyncRep'"),
         )
         .await
+        .map(|killed| killed.len())
     }
 
     /// The condition for the sessions whose `application_name` has this prefix.
@@ -236,14 +237,14 @@ impl Server {
             .await
     }
 
-    /// Signals the sessions that meet a condition, and returns their number.
-    async fn terminate(pool: &Pool<TokioPostgres>, which: &str) -> Result<usize, ResourceError> {
+    /// Signals the sessions that meet a condition, and returns their process ids.
+    async fn terminate(pool: &Pool<TokioPostgres>, which: &str) -> Result<Vec<String>, ResourceError> {
         // Resets the role, because the configured role is not allowed to terminate the login user's sessions.
         let end = format!(
-            "begin; set local role none; select pg_terminate_backend(pid) {FROM_SESSIONS} and {which}; commit"
+            "begin; set local role none; select pid, pg_terminate_backend(pid) {FROM_SESSIONS} and {which}; commit"
         );
         match Self::execute_on(pool, &end).await? {
-            Ok(ended) => Ok(ended.len()),
+            Ok(ended) => Ok(ended.iter().map(|row| column(Some(row), 0).to_owned()).collect()),
             Err(error) if has_code(&error, &SqlState::INSUFFICIENT_PRIVILEGE) => Err(unavailable(format!(
                 "cannot end a session that this participant has left under another database user ({}). Grant pg_signal_backend \
                  to the user in the connection string, or end the session with pg_terminate_backend",
@@ -253,14 +254,16 @@ impl Server {
         }
     }
 
+    /// Kills the sessions that meet a condition, and waits for their end. Ignores later sessions, because a live process reconnects.
     async fn end_connections(&self, which: &str) -> Result<(), ResourceError> {
-        if Self::terminate(&self.pool, which).await? == 0 {
+        let killed = Self::terminate(&self.pool, which).await?.join(", ");
+        if killed.is_empty() {
             return Ok(());
         }
         // A session that is committing ends only after the write to the disk. `pg_terminate_backend` could wait itself, but checks only
         // every 100 ms.
         let deadline = Instant::now() + TIMEOUT;
-        let left = format!("select pid {FROM_SESSIONS} and {which}");
+        let left = format!("select pid {FROM_SESSIONS} and {which} and pid in ({killed})");
         while !self.rows(&left).await?.is_empty() {
             if Instant::now() > deadline {
                 return Err(unavailable(

@@ -2,5 +2,6 @@
 
 pub(crate) mod check;
 pub(crate) mod failover;
+pub(crate) mod other_schemas;
 pub(crate) mod start;
 pub(crate) mod sweep;

@@ -8,6 +8,7 @@ use tokio::sync::OnceCell;
 use unanimo_participant::ResourceError;
 
 use super::check::{CheckedServer, ServerError, create_unpartitioned};
+use super::other_schemas::list_own_prepared;
 use crate::connections::connection::column;
 use crate::connections::driver::Driver;
 use crate::connections::pool::Pool;
@@ -86,7 +87,7 @@ impl StartCheck {
                 return Err(ResourceError::failed(ServerError::Settings(too_low)));
             }
             self.create_table(table::TABLE, table::CREATE).await?;
-            if !self.server.prepared().await?.is_empty() {
+            if !list_own_prepared(&self.server).await?.is_empty() {
                 return Err(ResourceError::unavailable(
                     "an earlier run has left prepared transactions, which keep their locks: run the service with \
                      Postgres::operation until all its transactions have ended. Without a data folder \

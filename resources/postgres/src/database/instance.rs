@@ -18,6 +18,7 @@ use crate::branch::operation::VoteResult;
 use crate::branch::refusal::{end_reading, no, refuse};
 use crate::branch::session::PromiseResult;
 use crate::checks::failover::FailoverCheck;
+use crate::checks::other_schemas::list_own_prepared;
 use crate::checks::start::StartCheck;
 use crate::checks::sweep::PromiseSweep;
 use crate::connections::driver::Driver;
@@ -347,7 +348,7 @@ impl<D: Driver> Database<D> {
         if !self.shares_journal() {
             self.take_over().await?;
         }
-        let prepared = self.server.prepared().await?;
+        let prepared = list_own_prepared(&self.server).await?;
         for one in &prepared {
             if one.incarnation != self.server.names.incarnation && !self.shares_journal() {
                 self.branches.insert_earlier(one.transaction);

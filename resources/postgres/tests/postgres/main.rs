@@ -10,6 +10,7 @@
 // to sort first.
 mod all_rules;
 mod cluster;
+mod duplicate_names;
 mod early_records;
 mod guards;
 mod holds;

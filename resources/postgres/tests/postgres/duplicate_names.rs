@@ -1,0 +1,66 @@
+//! A service with a data folder that starts by mistake with the cluster and participant names of a running one.
+
+use local_processes::PostgresServer;
+use unanimo_participant::ResourceManager as _;
+
+use crate::support::{World, connect, fresh_folder, take_seat, transaction, yes};
+
+/// The participant rolls back each listed transaction that its journal lacks.
+#[tokio::test]
+async fn recovery_lists_no_promise_of_another_schema() {
+    let mut server = PostgresServer::start(&fresh_folder(), &[("max_prepared_transactions", "400")]).unwrap();
+    let production = World::at(&server.url("postgres"), "production").await;
+    let mut staging = World::at(&server.url("postgres"), "staging").await;
+    staging.name.clone_from(&production.name);
+    let worlds = [(1, production), (2, staging)];
+    for (number, world) in &worlds {
+        yes(&world.start().await, *number, take_seat(1)).await;
+    }
+    let assert_own_only = async || {
+        for (number, world) in &worlds {
+            assert_eq!(
+                world.start().await.prepared().await.unwrap(),
+                [transaction(*number)]
+            );
+        }
+    };
+    assert_own_only().await;
+    // The server's recovery gives the locks other virtual transaction ids.
+    server.kill().unwrap();
+    server.restart().unwrap();
+    assert_own_only().await;
+    // Nor do they count as promises of the other mode.
+    let mut reserving = World::at(&server.url("postgres"), "reserving").await;
+    reserving.name = "production".to_owned();
+    assert_eq!(reserving.reserving().await.prepared().await.unwrap(), []);
+}
+
+/// The start has to reach the cluster, which refuses a duplicate.
+#[tokio::test]
+async fn a_start_does_not_wait_for_a_process_that_has_reconnected() {
+    let world = World::new("reconnects").await;
+    let name = "unanimo/test/reconnects/00000001";
+    let url = format!("{}&application_name={name}", world.url);
+    // A killed session drops its temporary tables, so a lock on one delays the session's end.
+    let (killed, blocker) = (connect(&url).await, connect(&world.url).await);
+    killed
+        .batch_execute("create temporary table scratch ()")
+        .await
+        .unwrap();
+    let drop_table = "select format('begin; drop table %s.scratch', pg_my_temp_schema()::regnamespace)";
+    blocker
+        .batch_execute(killed.query_one(drop_table, &[]).await.unwrap().get(0))
+        .await
+        .unwrap();
+    let reconnect = async {
+        let is_ending = format!(
+            "select exists (select from pg_stat_activity where application_name = '{name}' and wait_event_type = 'Lock')"
+        );
+        world.wait_until(&is_ending).await;
+        let reconnected = connect(&url).await;
+        drop(blocker);
+        reconnected
+    };
+    let (_, reconnected) = tokio::join!(world.start(), reconnect);
+    reconnected.batch_execute("select 1").await.unwrap();
+}
