@@ -37,6 +37,11 @@ pub(crate) const FORCE_SYNCHRONOUS_COMMIT: &str = "set_config('synchronous_commi
 pub(crate) const KEEP_SYNCHRONOUS_COMMIT: &str = "select set_config('synchronous_commit', replace(setting, 'off', 'on'), false) \
      from current_setting('synchronous_commit') setting where setting not in ('local', 'remote_write')";
 
+/// A true condition that enables warnings until the end of the SQL transaction, if the service has turned them off. Only a warning reveals
+/// a cancelled wait for the synchronous standbys.
+pub(crate) const ENABLE_WARNINGS: &str = "(current_setting('client_min_messages') <> 'error' \
+     or set_config('client_min_messages', 'warning', true) is not null)";
+
 /// Inserts the mark. Disables the statement timeout: if it interrupted a `PREPARE TRANSACTION` that waits for a synchronous standby, the
 /// server would report success.
 ///
@@ -47,7 +52,8 @@ pub(crate) fn insert(table: &str, names: &Names, incarnation: Incarnation, reque
     format!(
         "insert into {table} select {participant}, {OPEN_TRANSACTION_ID}, '{incarnation}', {request} \
          where (current_setting('statement_timeout') = '0' or set_config('statement_timeout', '0', true) is not null) \
-         and (current_setting('synchronous_commit') <> 'off' or set_config('synchronous_commit', 'on', true) is not null)"
+         and (current_setting('synchronous_commit') <> 'off' or set_config('synchronous_commit', 'on', true) is not null) \
+         and {ENABLE_WARNINGS}"
     )
 }
 

@@ -11,7 +11,7 @@ use crate::branch::{commit_guard, standby_barrier};
 use crate::connections::driver::{BoxError, Cause, Driver};
 use crate::connections::echo::Echo;
 use crate::connections::failure::Failure;
-use crate::marks::FORCE_SYNCHRONOUS_COMMIT;
+use crate::marks::{ENABLE_WARNINGS, FORCE_SYNCHRONOUS_COMMIT};
 use crate::names::literal;
 use crate::reservation_table as table;
 use crate::server::{Server, TIMEOUT};
@@ -196,7 +196,7 @@ pub(super) async fn commit<D: Driver>(
 fn with_commit(statements: &str, probe: Option<&str>) -> String {
     let probe = probe.map_or_else(String::new, |probe| format!(", {probe}"));
     format!(
-        "{statements}; select {FORCE_SYNCHRONOUS_COMMIT}; {}{probe}; commit",
+        "{statements}; select {FORCE_SYNCHRONOUS_COMMIT}, {ENABLE_WARNINGS}; {}{probe}; commit",
         DONE.query()
     )
 }

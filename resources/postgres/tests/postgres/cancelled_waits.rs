@@ -131,6 +131,26 @@ async fn a_cancelled_wait_confirms_no_promise_that_raised_its_own_commit_level()
 }
 
 #[tokio::test]
+async fn a_cancelled_wait_confirms_no_promise_that_turned_warnings_off() {
+    async fn check(world: &World, manager: impl ResourceManager, operation: Bytes) {
+        let standby = AbsentStandby::require(&world.url).await;
+        assert_eq!(standby.cancel_waits(try_vote(&manager, 1, operation)).await, None);
+        standby.remove().await;
+        assert_eq!(manager.prepared().await.unwrap(), [transaction(1)]);
+    }
+    let quiet = ["set client_min_messages = error", "insert into seats values (1)"];
+    let (server, world) = start().await;
+    check(&world, world.start().await, Script::new(&quiet).bytes()).await;
+    let world = World::at(&server.url("postgres"), "reserving").await;
+    check(
+        &world,
+        world.reserving().await,
+        Plan::new([&quiet, &[], &[]]).bytes(),
+    )
+    .await;
+}
+
+#[tokio::test]
 async fn a_shared_promise_is_kept_but_not_confirmed_after_a_cancelled_wait() {
     async fn check(world: &World, manager: impl ResourceManager, operation: Bytes) {
         let journal = manager.shared_journal().unwrap();

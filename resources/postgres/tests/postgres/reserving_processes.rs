@@ -143,17 +143,51 @@ async fn no_process_cancels_a_reservation_after_a_manual_abort() {
     assert_eq!(world.lamps().await, (20, 0));
 }
 
+/// Makes promises and decisions wait for an advisory lock of the test's schema, and takes that lock.
+async fn delay_promises(world: &World) {
+    let delay = "create function wait() returns trigger language plpgsql as \
+                 $$ begin perform pg_advisory_xact_lock_shared(hashtext(current_schema)); return new; end $$; \
+                 create trigger wait before update on unanimo_reservations for each row execute function wait(); \
+                 select pg_advisory_lock(hashtext(current_schema))";
+    world.client.batch_execute(delay).await.unwrap();
+}
+
+#[tokio::test]
+async fn an_abort_waits_for_an_uncommitted_reservation_and_cancels_it() {
+    let world = World::with_stock("waiting_abort").await;
+    let (late, journal) = start_process(world.options(), "127.0.0.1:1").await;
+    let (other, _) = start_process(world.options(), "127.0.0.1:2").await;
+    delay_promises(&world).await;
+    let plan = Plan::new([
+        &["insert into seats values (1)"],
+        &[],
+        &["update seats set seat = seat + 1"],
+    ]);
+    reserve(&late, 1, plan.bytes()).await;
+    let promise = journal.promise(transaction(1), RequestHash::NONE, "record".into());
+    let abort = async {
+        world
+            .wait_until("select exists (select from unanimo_promises)")
+            .await;
+        other.abort(transaction(1), Some(Bytes::new())).await.unwrap();
+    };
+    let unlock = "select count(pg_advisory_unlock(hashtext(current_schema))) > 0 from pg_stat_activity \
+                  where wait_event = 'transactionid' and query like '%/waiting_abort%'";
+    let (promised, (), ()) = tokio::join!(promise, abort, world.wait_until(unlock));
+    assert!(matches!(promised.unwrap(), Promise::Yes(_)));
+    assert_eq!(
+        (world.taken().await, other.prepared().await.unwrap()),
+        (vec![2], vec![])
+    );
+}
+
 /// One process may still be committing the reservation of a late Prepare while another process applies the Abort, and closes the id.
 #[tokio::test]
 async fn a_reservation_that_is_being_committed_keeps_its_record() {
     let world = World::with_stock("late_reservation").await;
     let (late, journal) = start_process(world.options(), "127.0.0.1:1").await;
     let (other, other_journal) = start_process(world.options(), "127.0.0.1:2").await;
-    let delay = "create function wait() returns trigger language plpgsql as \
-                 $$ begin perform pg_advisory_xact_lock_shared(87); return new; end $$; \
-                 create trigger wait before update on unanimo_reservations for each row execute function wait(); \
-                 select pg_advisory_lock(87)";
-    world.client.batch_execute(delay).await.unwrap();
+    delay_promises(&world).await;
     reserve(&late, 1, take_sofa()).await;
     let record = Bytes::from_static(b"record");
     let promise = tokio::spawn(async move {
@@ -176,7 +210,8 @@ async fn a_reservation_that_is_being_committed_keeps_its_record() {
     );
     let below = transaction(2);
     other_journal.close_below(below).await.unwrap();
-    let unlock = "select pg_advisory_unlock(87); drop trigger wait on unanimo_reservations";
+    let unlock =
+        "select pg_advisory_unlock(hashtext(current_schema)); drop trigger wait on unanimo_reservations";
     world.client.batch_execute(unlock).await.unwrap();
     assert!(matches!(promise.await.unwrap().unwrap(), Promise::Yes(_)));
     // The record has survived, so if the `late` process dies, another can find the promise, inquire, and cancel the reservation.
