@@ -100,6 +100,8 @@ impl Driver for Sqlx {
             });
         }
         match error.downcast_ref::<sqlx::Error>()? {
+            // The statement was never sent, and a retry would fail again.
+            sqlx::Error::Protocol(message) if message.contains("too many arguments") => None,
             sqlx::Error::Io(_) | sqlx::Error::Tls(_) | sqlx::Error::Protocol(_) => Some(Cause::Connection),
             _ => None,
         }

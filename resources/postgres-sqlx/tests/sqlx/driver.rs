@@ -17,6 +17,16 @@ pub(crate) async fn execute(sql: &mut Connection, statement: &str) -> Result<(),
     Ok(())
 }
 
+/// Runs a statement that the driver refuses to send.
+pub(crate) async fn execute_unencodable(sql: &mut Connection) -> Result<(), BoxError> {
+    let mut insert = QueryBuilder::<Database>::new("insert into seats ");
+    insert.push_values(0..=i32::from(u16::MAX), |mut row, seat| {
+        row.push_bind(seat);
+    });
+    insert.build().execute(sql).await?;
+    Ok(())
+}
+
 pub(crate) async fn insert_order(sql: &mut Connection, id: i64, item: &str) -> Result<(), BoxError> {
     let insert = sqlx::query("insert into orders values ($1, $2)");
     insert.bind(id).bind(item).execute(sql).await?;

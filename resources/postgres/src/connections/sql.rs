@@ -208,7 +208,9 @@ impl Driver for TokioPostgres {
         let error = error.downcast_ref::<Error>()?;
         // Other errors, such as a failed conversion, come from the service's code.
         let source = std::error::Error::source(error);
-        let is_connection = error.is_closed() || source.is_some_and(|source| source.is::<std::io::Error>());
+        let is_io = source.is_some_and(|source| source.is::<std::io::Error>());
+        // A statement that cannot be encoded, as with a NUL, was never sent. The driver reveals the kind of an error only in its text.
+        let is_connection = error.is_closed() || (is_io && !error.to_string().starts_with("error encoding"));
         is_connection.then_some(Cause::Connection)
     }
 

@@ -21,6 +21,11 @@ pub(crate) async fn execute(sql: &mut Sql, statement: &str) -> Result<(), BoxErr
     Ok(())
 }
 
+/// Runs a statement that the driver refuses to send.
+pub(crate) async fn execute_unencodable(sql: &mut Sql) -> Result<(), BoxError> {
+    execute(sql, "insert into seats values (1, '\0')").await
+}
+
 pub(crate) async fn insert_order(sql: &mut Sql, id: i64, item: &str) -> Result<(), BoxError> {
     let insert = "insert into orders values ($1, $2)";
     sql.execute(insert, &[&id, &item]).await?;

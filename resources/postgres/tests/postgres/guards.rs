@@ -7,7 +7,7 @@ use std::time::Duration;
 use unanimo_participant::{Bytes, Preparation, ResourceManager as _};
 use unanimo_postgres::{BoxError, Vote};
 
-use crate::driver::{Connection, Postgres};
+use crate::driver::{Connection, Postgres, execute_unencodable};
 use crate::support::{Script, World, no, run, take_seat, transaction, vote, yes};
 
 #[tokio::test]
@@ -224,4 +224,14 @@ async fn a_write_to_a_foreign_table_is_a_no() {
     let read = Script::new(&["select * from remote"]).bytes();
     assert_eq!(vote(&postgres, 2, read).await, Preparation::ReadOnly);
     assert_eq!(world.taken().await, Vec::<i32>::new());
+}
+
+#[tokio::test]
+async fn a_statement_that_the_driver_cannot_encode_is_a_final_no() {
+    let world = World::new("unencodable").await;
+    let operation = async |sql: &mut Connection, _: Bytes| execute_unencodable(sql).await.map(|()| Vote::Yes);
+    let postgres = world.start().await.operation_bytes(operation);
+    let reason = no(&postgres, 1, Bytes::new()).await;
+    let names_cause = reason.contains("embedded null") || reason.contains("too many arguments");
+    assert!(names_cause && !reason.starts_with("busy:"), "{reason}");
 }
