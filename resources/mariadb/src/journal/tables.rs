@@ -66,11 +66,14 @@ pub(super) fn journal(names: &Names) -> String {
 }
 
 /// An expression for the highest position, in a statement on the participant's row.
+///
+/// The scan passes the newer rows of other participants, unless an administrator has put `participant` first in the index, as the crate's
+/// README describes. A participant without rows skips the scan, which would read the whole table.
 fn highest_position(names: &Names) -> String {
+    let own = of_participant(names);
     format!(
-        "greatest(position, coalesce((select position from unanimo_promises force index (position) where {} \
-         order by position desc limit 1), 0))",
-        of_participant(names)
+        "greatest(position, coalesce(case when exists (select 1 from unanimo_promises force index (waiting) where {own}) \
+         then (select position from unanimo_promises force index (position) where {own} order by position desc limit 1) end, 0))"
     )
 }
 

@@ -594,3 +594,44 @@ async fn an_address_is_listed_for_each_of_its_processes() {
     }
     panic!("the duplicate is not listed");
 }
+
+#[tokio::test]
+async fn a_start_skips_the_rows_of_others_if_the_participant_is_new_or_has_the_documented_index() {
+    let server = start_server(&[]);
+    let world = World::at(&server.url(""), "neighbours").await;
+    let stopped = ReservingProcess::start(&world, "127.0.0.1:1").await;
+    let position = stopped.journal.sync().await.unwrap().position;
+    world.run("insert into unanimo_promises (transaction, participant) select seq, 'test/busy' from seq_1_to_5000; commit").await;
+    let count_scanned = async || {
+        let status = "show global status where variable_name in ('Handler_read_prev', 'Handler_read_next')";
+        let counters: Vec<(String, u64)> = world.rows(status).await;
+        counters[0].1 + counters[1].1
+    };
+    let before = count_scanned().await;
+    let mut options = world.options();
+    options.participant = "new".parse().unwrap();
+    ReservingProcess::start_with(options, "127.0.0.1:2").await;
+
+    let readme = include_str!("../../README.md");
+    world
+        .run(
+            readme
+                .lines()
+                .find(|line| line.starts_with("alter table unanimo_promises"))
+                .unwrap(),
+        )
+        .await;
+    assert_eq!(
+        stopped
+            .journal
+            .heartbeat("127.0.0.1:1")
+            .await
+            .unwrap()
+            .witness
+            .position,
+        position
+    );
+    assert!(matches!(stopped.promise(1).await, Promise::Yes(_)));
+    let scanned = count_scanned().await - before;
+    assert!(scanned < 1000, "{scanned}");
+}
