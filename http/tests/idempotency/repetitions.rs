@@ -127,6 +127,9 @@ async fn responses_outlive_the_process_for_their_retention() {
 #[tokio::test(flavor = "multi_thread")]
 async fn concurrent_clean_ups_delete_only_old_responses_also_in_a_partitioned_table() {
     let shop = Shop::new(World::new(Dialect::Postgres, "partitions").await).await;
+    shop.world
+        .run("alter database partitions set default_transaction_isolation = serializable")
+        .await;
     let partition = "alter table unanimo_http_responses rename to plain; \
          create table unanimo_http_responses (like plain including all) partition by hash (id_high); \
          create table one partition of unanimo_http_responses for values with (modulus 2, remainder 0); \

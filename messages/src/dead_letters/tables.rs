@@ -51,7 +51,7 @@ const MARIADB: [&str; 2] = [
     due bigint not null,
     primary key (consumer, lane),
     key due (consumer, due)
-) engine = InnoDB",
+) engine = InnoDB row_format = dynamic",
     "create table if not exists unanimo_dead_letters (
     number bigint not null auto_increment unique,
     consumer varbinary(200) not null,
@@ -69,7 +69,7 @@ const MARIADB: [&str; 2] = [
     unreadable text character set utf8mb4,
     primary key (consumer, lane, number),
     unique (consumer, lane, mark)
-) engine = InnoDB",
+) engine = InnoDB row_format = dynamic",
 ];
 
 /// The statements that create the tables.

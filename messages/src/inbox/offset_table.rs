@@ -28,7 +28,7 @@ const MARIADB: &str = "create table if not exists unanimo_inbox_offsets (
     next_offset bigint not null,
     from_offset bigint not null,
     primary key (consumer, log, next_offset)
-) engine = InnoDB";
+) engine = InnoDB row_format = dynamic";
 
 const POSTGRES_ADD: &str = "insert into unanimo_inbox_offsets values ($1, $2, $3, $4) on conflict do nothing";
 

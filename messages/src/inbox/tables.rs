@@ -88,7 +88,7 @@ impl DayTable {
             // MariaDB reports two changed rows if the mark existed. `INSERT IGNORE` would hide errors.
             Dialect::MariaDb => (
                 "varbinary(200)",
-                " engine = InnoDB",
+                " engine = InnoDB row_format = dynamic",
                 format!("{insert} values (?, ?) on duplicate key update deliveries = deliveries + 1"),
                 None,
             ),

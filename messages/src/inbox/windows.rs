@@ -17,7 +17,7 @@ const MARIADB: &str = "create table if not exists unanimo_inbox_windows (
     days bigint not null,
     last_day bigint not null,
     primary key (consumer, days)
-) engine = InnoDB";
+) engine = InnoDB row_format = dynamic";
 
 const POSTGRES_KEEP: &str = "insert into unanimo_inbox_windows (consumer, days, last_day) values ($1, $2, $3) \
                              on conflict (consumer, days) do update set last_day = excluded.last_day";

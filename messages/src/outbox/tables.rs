@@ -59,14 +59,14 @@ const MARIADB: &str = "create table if not exists unanimo_outbox (
     time timestamp(6) not null default current_timestamp(6),
     trace_parent varchar(255),
     transaction char(36) character set ascii
-) engine = InnoDB default character set utf8mb4 collate utf8mb4_nopad_bin";
+) engine = InnoDB row_format = dynamic default character set utf8mb4 collate utf8mb4_nopad_bin";
 
 /// Rows that serve as locks for keys, because MariaDB has no advisory lock that ends with its transaction. The relay adds a row for
 /// itself.
 const MARIADB_TURNS: &str = "create table if not exists unanimo_outbox_turns (
     slot int primary key,
     turns bigint not null
-) engine = InnoDB";
+) engine = InnoDB row_format = dynamic";
 
 pub(super) const MARIADB_SLOTS: &str =
     "insert ignore into unanimo_outbox_turns select seq, 0 from seq_0_to_4095";
@@ -87,7 +87,7 @@ const MARIADB_REFUSED: &str = "create table if not exists unanimo_outbox_refused
     is_released boolean not null default false,
     primary key (aggregatetype, aggregateid),
     key (is_released)
-) engine = InnoDB default character set utf8mb4 collate utf8mb4_nopad_bin";
+) engine = InnoDB row_format = dynamic default character set utf8mb4 collate utf8mb4_nopad_bin";
 
 /// A table, and the statements that create it with its indexes.
 pub(crate) struct Table {

@@ -44,7 +44,7 @@ const MARIADB: [&str; 1] = ["create table if not exists unanimo_sagas (
     primary key (saga, id),
     key due (saga, due),
     key status (saga, status, id)
-) engine = InnoDB"];
+) engine = InnoDB row_format = dynamic"];
 
 static TABLES: Schema = Schema::new(|dialect| match dialect {
     Dialect::Postgres => POSTGRES.to_vec(),

@@ -1,10 +1,13 @@
 //! Creation of the tables: concurrently, and without the CREATE privilege.
 
+use local_processes::MariaDbServer;
 use unanimo_core::error_chain;
+use unanimo_messages::saga::create_saga_tables;
 use unanimo_messages::{Connection as _, Database as _, Dialect, Outbox, create_consumer_tables};
 
 use super::session::Service;
 use super::world::World;
+use crate::servers::folder;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn concurrent_table_creation_is_serialized() {
@@ -71,4 +74,18 @@ async fn tables_in_a_later_schema_of_the_search_path_are_kept() {
     create_consumer_tables(&mut sql).await.unwrap();
     let created = "select count(*) from pg_tables where schemaname = 'app'";
     assert_eq!(world.integers(created).await, [0]);
+}
+
+/// The compact format limits an indexed column to 767 bytes.
+#[tokio::test]
+async fn tables_are_created_although_the_default_row_format_is_compact() {
+    let server =
+        MariaDbServer::start(&folder("compact"), &[("innodb-default-row-format", "compact")]).unwrap();
+    let world = World::at(server.url("main"), Dialect::MariaDb).await;
+    let mut sql = world.connect().await;
+    create_consumer_tables(&mut sql).await.unwrap();
+    Outbox::create_tables(&mut sql).await.unwrap();
+    create_saga_tables(&mut sql).await.unwrap();
+    let compact = "select count(*) from information_schema.tables where table_schema = 'main' and row_format = 'Compact'";
+    assert_eq!(world.integers(compact).await, [0]);
 }
