@@ -376,7 +376,7 @@ async fn inject_faults(
     let mut random = plan.seed.stream("schedule");
     let begun = tokio::time::Instant::now();
     let deadline = begun + plan.duration.saturating_sub(QUIET);
-    let mut disturbance = FaultInjector {
+    let mut injector = FaultInjector {
         recorder: recorder.clone(),
         injected: Vec::new(),
         problems: Vec::new(),
@@ -394,16 +394,14 @@ async fn inject_faults(
         for fault in &mut plan.faults {
             fault.collect_data(cluster).await;
         }
-        disturbance.restart_exited(cluster, "before the next fault").await;
+        injector.restart_exited(cluster, "before the next fault").await;
         let index = turn % plan.faults.len();
         let fault = &mut plan.faults[index];
         for attempt in 1..=ATTEMPTS {
             // The number of random draws may depend on the cluster's behaviour, so each attempt has its own random stream.
             let stream = format!("{} in turn {turn}, attempt {attempt}", fault.name());
             let mut random = plan.seed.stream(&stream);
-            let seen = disturbance
-                .inject_fault(fault.as_mut(), cluster, &mut random)
-                .await;
+            let seen = injector.inject_fault(fault.as_mut(), cluster, &mut random).await;
             if seen || !fault.may_pass_unnoticed() {
                 break;
             }
@@ -411,8 +409,8 @@ async fn inject_faults(
     }
     let end = deadline.max(tokio::time::Instant::now()) + QUIET;
     tokio::time::sleep_until(end).await;
-    disturbance.restart_exited(cluster, "at the end").await;
-    (disturbance.injected, disturbance.problems)
+    injector.restart_exited(cluster, "at the end").await;
+    (injector.injected, injector.problems)
 }
 
 impl FaultInjector {

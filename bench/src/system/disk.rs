@@ -64,7 +64,8 @@ fn on_disk(folder: &Path) -> Result<PathBuf, DataFolderError> {
 fn kind_of<'a>(folder: &Path, mounts: &'a str) -> Option<&'a str> {
     let mount = |line: &'a str| {
         let mut fields = line.split(' ').skip(1);
-        Some((fields.next()?, fields.next()?))
+        // The kernel escapes a space in a mount point.
+        Some((fields.next()?.replace(r"\040", " "), fields.next()?))
     };
     let ancestors = mounts
         .lines()
@@ -105,12 +106,13 @@ mod tests {
 
     #[test]
     fn the_longest_mount_prefix_wins() {
-        let mounts = "/dev/vda / ext4 rw 0 0\ntmpfs /tmp tmpfs rw 0 0\n/dev/vdb /tmp/disk xfs rw 0 0\n";
+        let mounts =
+            "/dev/vda / ext4 rw 0 0\ntmpfs /tmp tmpfs rw 0 0\n/dev/vdb /tmp/my\\040disk xfs rw 0 0\n";
         let kind = |folder: &str| kind_of(Path::new(folder), mounts);
         assert_eq!(kind("/home/user"), Some("ext4"));
         assert_eq!(kind("/tmpfiles"), Some("ext4"));
         assert_eq!(kind("/tmp/a"), Some("tmpfs"));
-        assert_eq!(kind("/tmp/disk/a"), Some("xfs"));
+        assert_eq!(kind("/tmp/my disk/a"), Some("xfs"));
     }
 
     #[test]
