@@ -98,7 +98,8 @@ impl Service {
             subscriber.acknowledge(vec![delivery.receipt]).await.unwrap();
         }
         until_committed(self.name, 5).await;
-        drop(subscriber);
+        // A dropped subscriber may still write its offset, which would undo the restore.
+        subscriber.close().await;
         self.run("delete from unanimo_inbox_offsets; insert into unanimo_inbox_offsets table backup")
             .await;
     }
@@ -171,5 +172,13 @@ async fn nothing_is_delivered_while_the_offsets_cannot_be_read() {
     service
         .run("alter table elsewhere rename to unanimo_inbox_offsets")
         .await;
-    assert_eq!(number(&receive(&mut subscriber).await), 0);
+    // Skips the queued errors of retries.
+    let first = async {
+        loop {
+            if let Ok(delivery) = subscriber.receive().await {
+                return number(&delivery);
+            }
+        }
+    };
+    assert_eq!(timeout(TIMEOUT, first).await.unwrap(), 0);
 }

@@ -135,6 +135,7 @@ async fn a_restarted_process_recovers_the_promise() {
     let other = Process::start(&world.url, shop.without_folder("other", 2)).await;
     let committed = submit(&shop, &[("alone", take_lamp())]).await.unwrap().unwrap();
     assert_eq!(committed, Decision::Commit);
+    wait_for_promises(&world, "alone", 0).await;
 
     // The lock on the sofas delays the other participant's vote until the first process has been killed.
     let sofas = lock_sofas(&world).await;

@@ -601,7 +601,10 @@ async fn a_start_skips_the_rows_of_others_if_the_participant_is_new_or_has_the_d
     let world = World::at(&server.url(""), "neighbours").await;
     let stopped = ReservingProcess::start(&world, "127.0.0.1:1").await;
     let position = stopped.journal.sync().await.unwrap().position;
-    world.run("insert into unanimo_promises (transaction, participant) select seq, 'test/busy' from seq_1_to_5000; commit").await;
+    // Stays open, because a closing connection moves its counters to the global ones.
+    let mut neighbour = world.connect().await;
+    let fill = "insert into unanimo_promises (transaction, participant) select seq, 'test/busy' from seq_1_to_5000; commit";
+    neighbour.query_drop(fill).await.unwrap();
     let count_scanned = async || {
         let status = "show global status where variable_name in ('Handler_read_prev', 'Handler_read_next')";
         let counters: Vec<(String, u64)> = world.rows(status).await;

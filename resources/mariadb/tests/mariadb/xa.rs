@@ -10,8 +10,8 @@ use unanimo_mariadb::{MariaDb, Sql, Vote};
 use unanimo_participant::{Bytes, Preparation, ResourceError, ResourceManager as _};
 
 use crate::support::{
-    Script, TIMEOUT, World, abort, commit, connect_with_retry, connect_xa, no, open_xa, take_lamp,
-    transaction, vote, yes,
+    Script, TIMEOUT, World, abort, commit, connect_with_retry, connect_xa, no, open_xa, start_server,
+    take_lamp, transaction, vote, yes,
 };
 
 const SELL: &str = "insert into sold values ('lamp')";
@@ -172,8 +172,11 @@ async fn a_read_only_branch_is_not_prepared_and_later_operations_extend_a_branch
 
 #[tokio::test]
 async fn a_branch_rolled_back_by_hand_is_reported_as_lost() {
-    let world = World::new("xa_by_hand").await;
+    let mut server = start_server(&[]);
+    let world = World::at(&server.url(""), "xa_by_hand").await;
     let redo = yes(&world.xa().await, 1, take_lamp()).await;
+    // The restart detaches the branch from its connection. During a detach a rollback succeeds without effect.
+    server.restart().unwrap();
     let manager = world.xa().await;
     let listed: Vec<(i64, usize, usize, String)> = world.rows("xa recover").await;
     let by_hand = listed

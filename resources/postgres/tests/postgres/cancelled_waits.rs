@@ -35,6 +35,7 @@ pub(crate) async fn try_vote(manager: &impl ResourceManager, number: u64, operat
 }
 
 async fn assert_unconfirmed<T>(
+    world: &World,
     standby: &AbsentStandby,
     name: &str,
     call: impl AsyncFn() -> Result<T, ResourceError>,
@@ -45,6 +46,9 @@ async fn assert_unconfirmed<T>(
             matches!(error, Some(ResourceError::Unavailable { .. })),
             "{name} {attempt}: {error:?}"
         );
+        // The server sends its warning while the prepared transaction is still busy, which would fail a retry for another reason.
+        let has_ended = "select not exists (select from pg_stat_activity where state = 'active' and query ~ '^(commit|rollback) prepared')";
+        world.wait_until(has_ended).await;
     }
 }
 
@@ -63,9 +67,9 @@ async fn a_cancelled_wait_for_the_standby_confirms_no_step_of_a_prepared_transac
         standby.cancel_waits(try_vote(&postgres, 3, take_seat(3))).await,
         None
     );
-    assert_unconfirmed(&standby, "commit", commit_first).await;
-    assert_unconfirmed(&standby, "abort", abort_second).await;
-    assert_unconfirmed(&standby, "abort before the vote", abort_third).await;
+    assert_unconfirmed(&world, &standby, "commit", commit_first).await;
+    assert_unconfirmed(&world, &standby, "abort", abort_second).await;
+    assert_unconfirmed(&world, &standby, "abort before the vote", abort_third).await;
 
     standby.remove().await;
     commit_first().await.unwrap();
@@ -93,14 +97,14 @@ async fn a_cancelled_wait_for_the_standby_confirms_no_step_of_a_reservation() {
         standby.cancel_waits(try_vote(&manager, 4, take_lamp())).await,
         None
     );
-    assert_unconfirmed(&standby, "commit", async || {
+    assert_unconfirmed(&world, &standby, "commit", async || {
         manager.commit(transaction(1), redo.clone()).await
     })
     .await;
-    assert_unconfirmed(&standby, "abort", async || abort(2).await).await;
-    assert_unconfirmed(&standby, "abort before the vote", async || abort(4).await).await;
-    assert_unconfirmed(&standby, "settle", settle).await;
-    assert_unconfirmed(&standby, "release", async || holds.release(&hold).await).await;
+    assert_unconfirmed(&world, &standby, "abort", async || abort(2).await).await;
+    assert_unconfirmed(&world, &standby, "abort before the vote", async || abort(4).await).await;
+    assert_unconfirmed(&world, &standby, "settle", settle).await;
+    assert_unconfirmed(&world, &standby, "release", async || holds.release(&hold).await).await;
 
     standby.remove().await;
     commit(&manager, 1, redo).await;

@@ -90,7 +90,12 @@ async fn fence_during_confirm(world: &World) {
         "{resumed:?}"
     );
     let is_listed = "select exists (select from unanimo_processes where address = '127.0.0.1:1')";
-    journal.heartbeat(PAUSED).await.unwrap();
+    // Retries, because fencing does not wait for the end of the heartbeat's session.
+    timeout(TIMEOUT, async {
+        while journal.heartbeat(PAUSED).await.is_err() {}
+    })
+    .await
+    .unwrap();
     world.wait_until(is_listed).await;
     commit(&paused, 1, Bytes::new()).await;
     assert_eq!(world.lamps().await, (19, 1));

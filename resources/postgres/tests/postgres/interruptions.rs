@@ -6,7 +6,7 @@ use unanimo_participant::{Bytes, ResourceError, ResourceManager as _};
 use unanimo_postgres::{BoxError, Vote};
 
 use crate::driver::{Connection, execute};
-use crate::support::{Script, World, commit, take_seat, transaction, vote, yes};
+use crate::support::{Script, TIMEOUT, World, commit, take_seat, transaction, vote, yes};
 
 #[tokio::test]
 async fn a_killed_idle_connection_does_not_fail_a_vote() {
@@ -90,9 +90,19 @@ async fn a_timed_out_operation_is_cancelled_at_the_server() {
     hold_preparing(&world).await;
     let wait = "select pg_advisory_lock_shared(hashtext(current_schema::text))";
     let operation = Script::new(&[wait]).bytes();
-    let error = postgres.prepare(transaction(1), operation).await.unwrap_err();
-    assert!(error.to_string().contains("took longer than 300ms"), "{error}");
-    postgres.abort(transaction(1), None).await.unwrap();
+    // On a busy machine the timeout may expire before the operation begins.
+    let deadline = tokio::time::Instant::now() + TIMEOUT;
+    loop {
+        let result = postgres.prepare(transaction(1), operation.clone()).await;
+        postgres.abort(transaction(1), None).await.unwrap();
+        if result
+            .as_ref()
+            .is_err_and(|error| error.to_string().contains("took longer than 300ms"))
+        {
+            break;
+        }
+        assert!(tokio::time::Instant::now() < deadline, "{result:?}");
+    }
     let is_waiting = world.client.query_one(IS_WAITING, &[]).await.unwrap();
     assert!(!is_waiting.get::<_, bool>(0));
 }

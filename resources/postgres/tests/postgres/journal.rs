@@ -429,6 +429,10 @@ async fn a_failed_statement_leaves_the_promise_of_another_process_alone() {
         "insert into seats values (1, 'b')",
     ]);
     one.prepare(tx, failing.ignoring_errors().bytes()).await.unwrap();
+    // The server sends the error before it releases the lock.
+    let is_aborted = "select exists (select from pg_stat_activity where state = 'idle in transaction (aborted)' \
+                      and starts_with(application_name, 'unanimo/test/failed_statement/'))";
+    world.wait_until(is_aborted).await;
     other.prepare(tx, take_seat(2)).await.unwrap();
     let promised = other_records.promise(tx, hash, "other".into()).await;
     assert!(matches!(promised, Ok(Promise::Yes(_))), "{promised:?}");

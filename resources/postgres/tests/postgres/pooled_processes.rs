@@ -33,6 +33,7 @@ async fn a_promise_passes_to_another_process_through_a_pooler() {
         ("pooled_journal", seat(6).bytes()),
         ("pooled_other", slow.bytes()),
     ];
+    wait_for_prepared(&world, "pooled_journal", 0).await;
     let submitted = submit_bytes(&shop, branches);
     wait_for_prepared(&world, "pooled_journal", 1).await;
     first.kill();

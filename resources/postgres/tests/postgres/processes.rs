@@ -159,6 +159,7 @@ async fn a_restarted_process_recovers_its_promise() {
     let seat = |number: u32| Script::new(&[&format!("insert into seats values ({number}, 'a')")]);
     let committed = submit(&shop, &[("alone", &seat(1))]).await.unwrap().unwrap();
     assert_eq!(committed, Decision::Commit);
+    wait_for_prepared(&world, "alone", 0).await;
 
     // The lock delays the other participant's vote until the first process has been killed.
     world
