@@ -32,13 +32,15 @@ pub(crate) async fn list_own_prepared(server: &Server) -> Result<Vec<PreparedTra
     Ok(prepared)
 }
 
-/// Reads the global identifiers of the prepared transactions that have written to another table of marks. The locks of a prepared
-/// transaction have no process id, and share their `virtualtransaction` with the lock on its transaction id.
+/// Reads the global identifiers of the prepared transactions that have written to another table of marks. A transaction's locks share
+/// their `virtualtransaction` with the exclusive lock on its id; a waiter requests a shared one. The query includes the locks of sessions,
+/// because `PREPARE TRANSACTION` lists the transaction before it waits for standbys and hands its locks over.
 fn select_foreign() -> String {
     let table = marks::TABLE;
     format!(
-        "select gid from pg_prepared_xacts where transaction in (select unnest(array_agg(transactionid)) from pg_locks \
-         where pid is null group by virtualtransaction having bool_or(mode = 'RowExclusiveLock' \
+        "select gid from pg_prepared_xacts where transaction in \
+         (select unnest(array_agg(transactionid) filter (where mode = 'ExclusiveLock')) \
+         from pg_locks group by virtualtransaction having bool_or(mode = 'RowExclusiveLock' \
          and relation in (select oid from pg_class where relname = '{table}' and oid <> to_regclass('{table}'))))"
     )
 }

@@ -3,15 +3,22 @@
 use local_processes::PostgresServer;
 use unanimo_participant::ResourceManager as _;
 
+use crate::absent_standby::AbsentStandby;
 use crate::support::{World, connect, fresh_folder, take_seat, transaction, yes};
+
+/// A private server with two schemas whose participants have one name.
+async fn start_namesakes() -> (PostgresServer, World, World) {
+    let server = PostgresServer::start(&fresh_folder(), &[("max_prepared_transactions", "400")]).unwrap();
+    let production = World::at(&server.url("postgres"), "production").await;
+    let mut staging = World::at(&server.url("postgres"), "staging").await;
+    staging.name.clone_from(&production.name);
+    (server, production, staging)
+}
 
 /// The participant rolls back each listed transaction that its journal lacks.
 #[tokio::test]
 async fn recovery_lists_no_promise_of_another_schema() {
-    let mut server = PostgresServer::start(&fresh_folder(), &[("max_prepared_transactions", "400")]).unwrap();
-    let production = World::at(&server.url("postgres"), "production").await;
-    let mut staging = World::at(&server.url("postgres"), "staging").await;
-    staging.name.clone_from(&production.name);
+    let (mut server, production, staging) = start_namesakes().await;
     let worlds = [(1, production), (2, staging)];
     for (number, world) in &worlds {
         yes(&world.start().await, *number, take_seat(1)).await;
@@ -33,6 +40,21 @@ async fn recovery_lists_no_promise_of_another_schema() {
     let mut reserving = World::at(&server.url("postgres"), "reserving").await;
     reserving.name = "production".to_owned();
     assert_eq!(reserving.reserving().await.prepared().await.unwrap(), []);
+}
+
+#[tokio::test]
+async fn recovery_lists_no_promise_of_another_schema_that_waits_for_a_standby() {
+    let (_server, production, staging) = start_namesakes().await;
+    let (recovering, voting) = (staging.start().await, production.start().await);
+    let standby = AbsentStandby::require(&production.url).await;
+    let listing = async {
+        staging
+            .wait_until("select exists (select from pg_prepared_xacts)")
+            .await;
+        assert_eq!(recovering.prepared().await.unwrap(), []);
+        standby.remove().await;
+    };
+    tokio::join!(yes(&voting, 1, take_seat(1)), listing);
 }
 
 /// The start has to reach the cluster, which refuses a duplicate.
