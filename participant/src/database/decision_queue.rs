@@ -43,7 +43,6 @@ impl Drop for WaitingDecisions<'_> {
 impl DecisionQueue {
     /// A queue for a pool of this size.
     pub fn new(connections: usize) -> Self {
-        let connections = connections.max(1);
         Self {
             connections: Semaphore::new(connections),
             waiting: AtomicUsize::new(0),

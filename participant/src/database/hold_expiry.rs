@@ -39,7 +39,7 @@ impl HoldExpiry {
             enabled: OnceCell::new(),
             expired_holds: ExpiredHolds::new(connections, operation_timeout),
             searches: CallBatcher::default(),
-            customers: Semaphore::new(connections.max(1)),
+            customers: Semaphore::new(connections),
             operation_timeout,
             interval,
         }
