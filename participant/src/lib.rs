@@ -109,8 +109,8 @@
 //!
 //! # Limits
 //!
-//! A promise in doubt is never copied forward, so the journal keeps every record since the oldest such promise. If a resource manager's
-//! data is older than the journal, the participant can detect that only from the transactions that the resource manager lists as prepared.
+//! A promise in doubt is never copied forward, so the journal keeps every record since the oldest such promise. If a custom resource
+//! manager's data is older than the journal, the participant can detect that only from the transactions that it lists as prepared.
 
 mod background;
 mod backoff;
@@ -142,8 +142,8 @@ pub use options::{ParticipantOptions, Parts, StartOptions};
 pub use participant::Participant;
 pub use resource_error::ResourceError;
 pub use resource_manager::{
-    Durable, LockHolder, NotSetAside, Preparation, ResourceManager, SettleError, Settlement, StuckBranch,
-    StuckCall,
+    Binding, BindingTable, Durable, LockHolder, NotSetAside, Preparation, ResourceManager, SettleError,
+    Settlement, StuckBranch, StuckCall,
 };
 pub use server::{Endpoint, Enlistment, JoinLayer, JoinService};
 pub use statistics::{InDoubtTimes, Statistics};

@@ -24,7 +24,7 @@ use crate::branch::{
 };
 use crate::heartbeats::Heartbeats;
 use crate::lifecycle::Lifecycle;
-use crate::resource_manager::{CallSupervisor, EndedTransactions, StuckBranches};
+use crate::resource_manager::{BindingGuard, CallSupervisor, EndedTransactions, StuckBranches};
 use crate::statistics::Counters;
 use crate::storage::Store;
 use crate::{DiskExecutor, ParticipantOptions, StartError, Statistics};
@@ -53,6 +53,8 @@ struct Inner {
     shared_branches: Option<Arc<SharedBranches>>,
     /// None with a data folder.
     heartbeats: Option<Arc<Heartbeats>>,
+    /// None unless the participant has both a data folder and a database.
+    binding: Option<Arc<BindingGuard>>,
     router: Arc<MessageRouter>,
     set_aside: SetAsideBranches,
     commit_syncer: Arc<CommitSyncer>,

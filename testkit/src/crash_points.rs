@@ -124,6 +124,7 @@ impl<M> WatchedManager<M> {
     }
 }
 
+// Does not forward `binding_table`, because checks with different simulated folders may use one database.
 impl<M: ResourceManager> ResourceManager for WatchedManager<M> {
     async fn prepare(
         &self,

@@ -7,7 +7,8 @@ use unanimo_core::table::{ClusterIdentity, Witness};
 use unanimo_core::{Generation, RequestHash};
 use unanimo_participant::shared_journal::{JournalFuture, Lookup, Promise, SharedJournal, SharedState};
 use unanimo_participant::{
-    Bytes, Durable, LockHolder, Preparation, ResourceError, ResourceManager, Settlement, TransactionId,
+    BindingTable, Bytes, Durable, LockHolder, Preparation, ResourceError, ResourceManager, Settlement,
+    TransactionId,
 };
 
 use super::reply_log::ReplyLog;
@@ -88,6 +89,10 @@ impl<M: ResourceManager> ResourceManager for DecisionTimes<M> {
 
     async fn lock_holders(&self, transaction: TransactionId) -> Result<Vec<LockHolder>, ResourceError> {
         self.manager.lock_holders(transaction).await
+    }
+
+    fn binding_table(&self) -> Option<Arc<dyn BindingTable>> {
+        self.manager.binding_table()
     }
 
     fn shared_journal(&self) -> Option<Arc<dyn SharedJournal>> {

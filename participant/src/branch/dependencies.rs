@@ -10,7 +10,7 @@ use super::in_doubt::BranchesInDoubt;
 use crate::ParticipantOptions;
 use crate::lifecycle::Lifecycle;
 use crate::resource_manager::{
-    CallSupervisor, EndedTransactions, HoldRestorer, PendingSync, ResourceCalls, StuckBranches,
+    BindingGuard, CallSupervisor, EndedTransactions, HoldRestorer, PendingSync, ResourceCalls, StuckBranches,
 };
 use crate::statistics::Counters;
 use crate::storage::Store;
@@ -22,6 +22,8 @@ pub(crate) struct Dependencies {
     pub(crate) store: Arc<Store>,
     pub(crate) calls: Arc<ResourceCalls>,
     pub(crate) supervisor: Arc<CallSupervisor>,
+    /// None unless the participant has both a data folder and a database.
+    pub(crate) binding: Option<Arc<BindingGuard>>,
     pub(crate) restorer: Arc<HoldRestorer>,
     pub(crate) stuck: Arc<StuckBranches>,
     pub(crate) ended: Arc<EndedTransactions>,

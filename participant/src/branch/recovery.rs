@@ -13,7 +13,7 @@ use super::dependencies::Dependencies;
 use super::entry::{Entry, Requester};
 use super::registry::Branches;
 use crate::lifecycle::{Lifecycle, spawn_supervised, spawn_tracked};
-use crate::resource_manager::{HoldRestorer, ResourceCalls};
+use crate::resource_manager::{BindingGuard, HoldRestorer, ResourceCalls};
 use crate::storage::Store;
 use crate::{ParticipantOptions, StartError};
 
@@ -23,6 +23,7 @@ const ABORT_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) struct BranchRecovery {
     branches: Arc<Branches>,
     calls: Arc<ResourceCalls>,
+    binding: Option<Arc<BindingGuard>>,
     restorer: Arc<HoldRestorer>,
     store: Arc<Store>,
     options: Arc<ParticipantOptions>,
@@ -36,6 +37,7 @@ impl BranchRecovery {
         Self {
             branches: Arc::clone(branches),
             calls: Arc::clone(&dependencies.calls),
+            binding: dependencies.binding.clone(),
             restorer: Arc::clone(&dependencies.restorer),
             store: Arc::clone(&dependencies.store),
             options: Arc::clone(&dependencies.options),
@@ -57,6 +59,9 @@ impl BranchRecovery {
             shared.update_progress(&state);
             self.branches.raise_watermark(state.closed);
             return Some(Ok(Vec::new()));
+        }
+        if let Some(binding) = &self.binding {
+            binding.check().await?;
         }
         self.restorer.restore_all(&promises).await?;
         for promise in promises {
@@ -84,17 +89,31 @@ impl BranchRecovery {
             }
         }
         self.restorer.set_missing_aside().await;
-        let (restorer, lifecycle) = (Arc::clone(&self.restorer), Arc::clone(&self.lifecycle));
-        // Spawned on the tracker, so that a shutdown waits for the task.
+        let restorer = Arc::clone(&self.restorer);
+        self.spawn_until_stopped(async move { restorer.keep_restoring().await });
+        Some(Ok(unpromised))
+    }
+
+    /// [Binds](BindingGuard::bind) the database, and keeps advancing the binding in the background. None if the participant stops.
+    pub(crate) async fn bind_database(&self, interval: Duration) -> Option<()> {
+        if let Some(binding) = self.binding.clone() {
+            binding.bind().await?;
+            self.spawn_until_stopped(async move { binding.keep_covering(interval).await });
+        }
+        Some(())
+    }
+
+    /// Spawns a task that a shutdown waits for.
+    fn spawn_until_stopped(&self, task: impl Future + Send + 'static) {
+        let lifecycle = Arc::clone(&self.lifecycle);
         spawn_tracked(&self.lifecycle, &self.tasks, async move {
             // Both are cancel-safe; dropping a call has the effect of a crash.
             tokio::select! {
                 biased;
                 _ = lifecycle.stopped() => {}
-                _ = restorer.keep_restoring() => {}
+                _ = task => {}
             }
         });
-        Some(Ok(unpromised))
     }
 
     /// Aborts branches that the resource manager has prepared without a Prepared record. Call it only after the cluster has confirmed this

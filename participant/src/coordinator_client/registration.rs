@@ -188,19 +188,30 @@ impl Registrar {
         }
     }
 
-    /// Records the cluster's confirmation, and aborts unpromised transactions. Has to complete before the first prepare and the first
-    /// acknowledgement of this generation.
+    /// Records the cluster's confirmation, binds the database, and aborts unpromised transactions. Has to complete before the first
+    /// prepare and the first acknowledgement of this generation.
     async fn handle_confirmation(&self, identity: Option<ClusterIdentity>) {
         let recorded = self.store.record_registration(self.generation, identity).await;
         if let Err(reason) = recorded {
             return self.lifecycle.stop(reason);
         }
         self.identity.set(identity);
+        let recovering = async {
+            if self
+                .recovery
+                .bind_database(check_interval(&self.options))
+                .await
+                .is_some()
+            {
+                self.recovery.abort_unpromised(&self.unpromised).await;
+                self.lifecycle.register();
+            }
+        };
         // Both are cancel-safe.
         tokio::select! {
             biased;
             _ = self.lifecycle.stopped() => {}
-            () = self.recovery.abort_unpromised(&self.unpromised) => self.lifecycle.register(),
+            () = recovering => {}
         }
     }
 

@@ -28,4 +28,4 @@ pub use sweep::{abort_interrupted, sweep};
 pub use trust_cache::TrustCache;
 pub use wrong_setting::{WrongSetting, join_settings};
 
-pub use crate::resource_manager::{panic_text, queue_deadline};
+pub use crate::resource_manager::{BINDINGS, panic_text, queue_deadline};

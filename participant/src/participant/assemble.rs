@@ -28,7 +28,8 @@ use crate::lifecycle::{Lifecycle, spawn_supervised};
 use crate::observer::observe;
 use crate::peers::Peers;
 use crate::resource_manager::{
-    AnyResourceManager, CallSupervisor, HoldRestorer, PendingSync, ResourceCalls, SharedCalls, StuckBranches,
+    AnyResourceManager, BindingFile, BindingGuard, CallSupervisor, HoldRestorer, PendingSync, ResourceCalls,
+    SharedCalls, StuckBranches,
 };
 use crate::statistics::Counters;
 use crate::storage::{BranchTable, ReplayResult, Store};
@@ -204,6 +205,7 @@ impl Assembly {
             store: Arc::clone(store),
             start: storage.start,
             calls: Arc::new(calls),
+            binding: self.build_binding_guard(&supervisor, &counters),
             supervisor,
             restorer,
             stuck,
@@ -215,6 +217,20 @@ impl Assembly {
             clock: Arc::clone(&self.parts.clock),
             tasks: TaskTracker::new(),
         }
+    }
+
+    fn build_binding_guard(
+        &self,
+        supervisor: &Arc<CallSupervisor>,
+        counters: &Arc<Counters>,
+    ) -> Option<Arc<BindingGuard>> {
+        let table = self
+            .manager
+            .binding_table()
+            .filter(|_| self.options.has_folder())?;
+        let file = BindingFile::new(Arc::clone(&self.parts.disk), self.parts.writing);
+        let guard = BindingGuard::new(&self.options, table, file, supervisor, &self.lifecycle, counters);
+        Some(Arc::new(guard))
     }
 
     /// Creates the branch registry and spawns its tasks.
@@ -250,6 +266,7 @@ impl Assembly {
             branches,
             shared_branches,
             heartbeats,
+            binding: dependencies.binding,
             in_doubt: dependencies.in_doubt,
             lifecycle: self.lifecycle,
             counters: dependencies.counters,

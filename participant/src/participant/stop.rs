@@ -153,6 +153,9 @@ impl Inner {
             self.tasks.wait().await;
             self.commit_syncer.sync().await;
             self.set_aside.retry_at_shutdown().await;
+            if let Some(binding) = &self.binding {
+                binding.cover_commits().await;
+            }
             if let Some(heartbeats) = &self.heartbeats {
                 heartbeats.leave().await;
             }

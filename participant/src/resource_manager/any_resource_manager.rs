@@ -8,6 +8,7 @@ use futures::future::BoxFuture;
 use unanimo_core::TransactionId;
 
 use super::api::{Durable, LockHolder, Preparation, ResourceManager, Settlement, list_prepared};
+use super::binding::BindingTable;
 use crate::ResourceError;
 use crate::shared_journal::SharedJournal;
 
@@ -53,6 +54,7 @@ pub(crate) trait AnyResourceManager: Send + Sync + 'static {
         &self,
         transaction: TransactionId,
     ) -> BoxFuture<'_, Result<Vec<LockHolder>, ResourceError>>;
+    fn binding_table(&self) -> Option<Arc<dyn BindingTable>>;
     fn shared_journal(&self) -> Option<Arc<dyn SharedJournal>>;
 }
 
@@ -127,6 +129,10 @@ impl<R: ResourceManager> AnyResourceManager for R {
         transaction: TransactionId,
     ) -> BoxFuture<'_, Result<Vec<LockHolder>, ResourceError>> {
         ResourceManager::lock_holders(self, transaction).boxed()
+    }
+
+    fn binding_table(&self) -> Option<Arc<dyn BindingTable>> {
+        ResourceManager::binding_table(self)
     }
 
     fn shared_journal(&self) -> Option<Arc<dyn SharedJournal>> {

@@ -9,6 +9,7 @@ use std::task::Poll;
 use bytes::Bytes;
 use unanimo_core::TransactionId;
 
+use super::binding::BindingTable;
 use crate::ResourceError;
 use crate::shared_journal::SharedJournal;
 
@@ -369,6 +370,12 @@ pub trait ResourceManager: Send + Sync + 'static {
     ) -> impl Future<Output = Result<Vec<LockHolder>, ResourceError>> + Send {
         let _ = transaction;
         ready(Ok(Vec::new()))
+    }
+
+    /// The table that binds the database of this resource manager to a data folder, so that a start on a wrong database is refused.
+    /// Adapters for databases have one; a resource manager that wraps another one has to forward this call.
+    fn binding_table(&self) -> Option<Arc<dyn BindingTable>> {
+        None
     }
 
     /// The journal that the participant's processes share in the database of this resource manager, for a participant without a data folder

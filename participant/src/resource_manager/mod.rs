@@ -2,6 +2,7 @@
 
 mod any_resource_manager;
 mod api;
+mod binding;
 mod branch_deadline;
 mod calls;
 mod ended_transactions;
@@ -14,6 +15,8 @@ mod supervisor;
 
 pub(crate) use any_resource_manager::AnyResourceManager;
 pub use api::{Durable, LockHolder, Preparation, ResourceManager, Settlement};
+pub use binding::{BINDINGS, Binding, BindingTable};
+pub(crate) use binding::{BindingFile, BindingGuard};
 pub use branch_deadline::queue_deadline;
 pub(crate) use branch_deadline::with_branch_deadline;
 pub(crate) use calls::{JournaledBranch, MAX_POLL_BACKOFF, POLL_INTERVAL, ResourceCalls};

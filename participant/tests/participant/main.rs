@@ -4,6 +4,7 @@
 #[allow(dead_code)]
 #[path = "../../../proto/tests/proto/authority.rs"]
 mod authority;
+mod binding;
 mod crash;
 mod ended;
 mod failures;

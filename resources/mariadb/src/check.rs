@@ -10,7 +10,7 @@ use tokio::time::timeout;
 use unanimo_core::error_chain;
 use unanimo_participant::database::{WrongSetting, join_settings};
 
-use crate::connections::failure::code;
+use crate::connections::failure::{NO_TABLE, code};
 use crate::journal::tables;
 use crate::table::{CREATE, IS_READ_ONLY, TABLE};
 
@@ -20,8 +20,6 @@ const VERSION: (u32, u32) = (10, 6);
 /// Timeout of a whole check. It is long, because creating a table waits for the disk.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The table does not exist.
-const NO_TABLE: u16 = 1146;
 /// The user lacks a privilege for the table or for its database.
 const DENIED: [u16; 2] = [1142, 1044];
 

@@ -53,6 +53,7 @@
 #[doc = include_str!("../../../docs/mariadb.md")]
 struct Page;
 
+mod bindings;
 mod branch;
 mod check;
 mod connections;

@@ -154,7 +154,7 @@ impl MariaDb {
         }
         with_check_timeout(check_xa(&mut self.target.connect().await?)).await?;
         let database = Database::new(&self.options, self.names, self.target, Promises::Prepared);
-        let branches = Arc::new(XaBranches::new(database));
+        let branches = Arc::new(XaBranches::new(Arc::new(database)));
         spawn_sweeps(&branches, self.options.sweep_pause);
         Ok(Xa::new(branches))
     }

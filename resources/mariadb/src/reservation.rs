@@ -22,9 +22,10 @@ use unanimo_core::{BUSY, HoldId, Vote, holds_of};
 use unanimo_participant::database::HoldSearch;
 use unanimo_participant::shared_journal::SharedJournal;
 use unanimo_participant::{
-    Bytes, Durable, Preparation, ResourceError, ResourceManager, Settlement, TransactionId,
+    BindingTable, Bytes, Durable, Preparation, ResourceError, ResourceManager, Settlement, TransactionId,
 };
 
+use crate::bindings::Bindings;
 use crate::branch::branches::Branch;
 use crate::branch::database::Database;
 use crate::connections::deadline::with_timeout;
@@ -399,6 +400,10 @@ impl<R: Reservation> ResourceManager for Reservations<R> {
         self.database.branches().remove(transaction);
         self.decisions.group_commit.forget(transaction);
         Ok(())
+    }
+
+    fn binding_table(&self) -> Option<Arc<dyn BindingTable>> {
+        Some(Arc::new(Bindings(Arc::clone(&self.database))))
     }
 
     fn shared_journal(&self) -> Option<Arc<dyn SharedJournal>> {

@@ -9,9 +9,11 @@ use tokio::sync::oneshot;
 use unanimo_core::Vote;
 use unanimo_participant::database::{Handlers, is_ticket};
 use unanimo_participant::{
-    Bytes, Durable, Enlistment, JoinError, Preparation, ResourceError, ResourceManager, TransactionId,
+    BindingTable, Bytes, Durable, Enlistment, JoinError, Preparation, ResourceError, ResourceManager,
+    TransactionId,
 };
 
+use crate::bindings::Bindings;
 use crate::connections::failure::BoxError;
 use crate::connections::sql::Sql;
 use crate::names::Redo;
@@ -205,5 +207,9 @@ impl ResourceManager for Xa {
 
     async fn forget(&self, transactions: &[TransactionId]) -> Result<(), ResourceError> {
         self.branches.database().forget(transactions).await
+    }
+
+    fn binding_table(&self) -> Option<Arc<dyn BindingTable>> {
+        Some(Arc::new(Bindings(Arc::clone(self.branches.database()))))
     }
 }

@@ -5,6 +5,7 @@
 //! until the server restarts. So the preparing connection must either end the branch itself, or be closed before another connection ends
 //! the branch.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -23,17 +24,17 @@ use crate::names::{Incarnation, Redo};
 use crate::table;
 
 pub(crate) struct XaBranches {
-    database: Database,
+    database: Arc<Database>,
     closing: ClosingConnections,
 }
 
 impl XaBranches {
-    pub(crate) fn new(database: Database) -> Self {
+    pub(crate) fn new(database: Arc<Database>) -> Self {
         let closing = ClosingConnections::default();
         Self { database, closing }
     }
 
-    pub(crate) fn database(&self) -> &Database {
+    pub(crate) fn database(&self) -> &Arc<Database> {
         &self.database
     }
 

@@ -10,8 +10,8 @@ use unanimo_core::Vote;
 use unanimo_participant::database::{Handlers, is_ticket, pool_size};
 use unanimo_participant::shared_journal::SharedJournal;
 use unanimo_participant::{
-    Bytes, Durable, Enlistment, JoinError, LockHolder, ParticipantOptions, Preparation, ResourceError,
-    ResourceManager, TransactionId,
+    BindingTable, Bytes, Durable, Enlistment, JoinError, LockHolder, ParticipantOptions, Preparation,
+    ResourceError, ResourceManager, TransactionId,
 };
 
 use crate::branch::operation::{self, BoxedQueries, Queries, Run};
@@ -277,6 +277,10 @@ impl<D: Driver> ResourceManager for PostgresManager<D> {
 
     async fn lock_holders(&self, transaction: TransactionId) -> Result<Vec<LockHolder>, ResourceError> {
         self.database.lock_holders(transaction).await
+    }
+
+    fn binding_table(&self) -> Option<Arc<dyn BindingTable>> {
+        Some(Arc::new(self.database.bindings()))
     }
 
     fn shared_journal(&self) -> Option<Arc<dyn SharedJournal>> {

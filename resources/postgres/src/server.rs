@@ -289,9 +289,12 @@ impl Server {
     }
 
     pub(crate) async fn rows(&self, sql: &str) -> Result<Vec<SimpleQueryRow>, ResourceError> {
-        Self::execute_on(&self.pool, sql)
-            .await?
-            .map_err(ResourceError::unavailable)
+        self.execute(sql).await?.map_err(ResourceError::unavailable)
+    }
+
+    /// Like [`rows`](Self::rows), but leaves the statement's error to the caller.
+    pub(crate) async fn execute(&self, sql: &str) -> Result<QueryResult, ResourceError> {
+        Self::execute_on(&self.pool, sql).await
     }
 
     /// Like [`rows`](Self::rows), but on the connection for heartbeats. If a heartbeat had to wait for commits, it could be so late that

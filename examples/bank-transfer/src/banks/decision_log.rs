@@ -9,7 +9,9 @@ use bytes::Bytes;
 use local_processes::EventLog;
 use unanimo_core::{Timestamp, TransactionId};
 use unanimo_participant::shared_journal::SharedJournal;
-use unanimo_participant::{Durable, LockHolder, Preparation, ResourceError, ResourceManager, Settlement};
+use unanimo_participant::{
+    BindingTable, Durable, LockHolder, Preparation, ResourceError, ResourceManager, Settlement,
+};
 use unanimo_proto::transport::{Clock as _, SystemClock};
 
 use super::promise_log::{PromiseLog, append};
@@ -130,6 +132,10 @@ impl<R: ResourceManager> ResourceManager for DecisionLog<R> {
 
     async fn lock_holders(&self, transaction: TransactionId) -> Result<Vec<LockHolder>, ResourceError> {
         self.inner.lock_holders(transaction).await
+    }
+
+    fn binding_table(&self) -> Option<Arc<dyn BindingTable>> {
+        self.inner.binding_table()
     }
 
     fn shared_journal(&self) -> Option<Arc<dyn SharedJournal>> {

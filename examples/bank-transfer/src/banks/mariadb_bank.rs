@@ -12,7 +12,8 @@ use unanimo_mariadb::mysql_async::{self, Conn, params};
 use unanimo_mariadb::{BoxError, ConnectError, MariaDb, Reservation, Reservations, Sql, Vote};
 use unanimo_participant::shared_journal::SharedJournal;
 use unanimo_participant::{
-    Durable, LockHolder, ParticipantOptions, Preparation, ResourceError, ResourceManager, Settlement,
+    BindingTable, Durable, LockHolder, ParticipantOptions, Preparation, ResourceError, ResourceManager,
+    Settlement,
 };
 use unanimo_proto::transport::{Clock as _, SystemClock};
 
@@ -196,6 +197,10 @@ impl ResourceManager for MariaDbBank {
     async fn lock_holders(&self, transaction: TransactionId) -> Result<Vec<LockHolder>, ResourceError> {
         let audits = self.audits().blocking_audits(transaction).collect::<Vec<_>>();
         Ok(audits.into_iter().map(LockHolder::Transaction).collect())
+    }
+
+    fn binding_table(&self) -> Option<Arc<dyn BindingTable>> {
+        self.reservations.binding_table()
     }
 
     fn shared_journal(&self) -> Option<Arc<dyn SharedJournal>> {

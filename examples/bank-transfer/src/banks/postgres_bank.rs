@@ -9,7 +9,8 @@ use tokio::time::{Instant, sleep, timeout_at};
 use unanimo_core::TransactionId;
 use unanimo_participant::shared_journal::SharedJournal;
 use unanimo_participant::{
-    Durable, LockHolder, ParticipantOptions, Preparation, ResourceError, ResourceManager, Settlement,
+    BindingTable, Durable, LockHolder, ParticipantOptions, Preparation, ResourceError, ResourceManager,
+    Settlement,
 };
 use unanimo_postgres::{BoxError, ConnectError, Postgres, Sql, Vote};
 
@@ -169,6 +170,10 @@ impl ResourceManager for PostgresBank {
             return self.postgres.lock_holders(transaction).await;
         }
         Ok(audits.into_iter().map(LockHolder::Transaction).collect())
+    }
+
+    fn binding_table(&self) -> Option<Arc<dyn BindingTable>> {
+        self.postgres.binding_table()
     }
 
     fn shared_journal(&self) -> Option<Arc<dyn SharedJournal>> {

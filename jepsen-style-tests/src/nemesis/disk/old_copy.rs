@@ -23,7 +23,8 @@ use crate::network::{Host, Rule};
 
 /// Log messages of a process that refuses old data: the cluster knows a later generation, the data folder of a known process is empty, or a
 /// node's log contradicts its table.
-const REFUSALS: [&str; 4] = [
+const REFUSALS: [&str; 5] = [
+    "the database belongs to another data folder",
     "runs from an old copy of its data",
     "data folder is empty, but the cluster",
     "the raft log is older than the decision table",

@@ -5,7 +5,8 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 
 use tokio::sync::watch;
 use unanimo_participant::{
-    Bytes, Durable, LockHolder, Preparation, ResourceError, ResourceManager, Settlement, TransactionId,
+    BindingTable, Bytes, Durable, LockHolder, Preparation, ResourceError, ResourceManager, Settlement,
+    TransactionId,
 };
 
 use super::transaction;
@@ -41,6 +42,7 @@ pub(crate) struct Recorder {
     held: watch::Sender<BTreeSet<Call>>,
     /// Runs at the beginning of each call.
     hook: Arc<OnceLock<Hook>>,
+    pub(crate) binding_table: Option<Arc<dyn BindingTable>>,
 }
 
 type Hook = Box<dyn Fn(TransactionId) + Send + Sync>;
@@ -89,6 +91,7 @@ impl Recorder {
             state: Arc::default(),
             held: watch::Sender::new(BTreeSet::new()),
             hook: Arc::default(),
+            binding_table: None,
         }
     }
 
@@ -295,6 +298,10 @@ impl Drop for RunningCall {
 }
 
 impl ResourceManager for Recorder {
+    fn binding_table(&self) -> Option<Arc<dyn BindingTable>> {
+        self.binding_table.clone()
+    }
+
     #[allow(clippy::manual_async_fn)]
     fn prepare(
         &self,

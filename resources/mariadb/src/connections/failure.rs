@@ -17,6 +17,8 @@ const WRONG_STATE: u16 = 1399;
 /// A null value in a `not null` column. In the `participant` column of a promise it means that this process has lost its liveness lock, or
 /// that the transaction is closed.
 const NO_PARTICIPANT: u16 = 1048;
+/// The table does not exist.
+pub(crate) const NO_TABLE: u16 = 1146;
 /// There is no such savepoint.
 const NO_SAVEPOINT: u16 = 1305;
 
@@ -73,6 +75,11 @@ impl Failure {
             Some(1317 | 1969) => Self::Unavailable(error.into()),
             _ => Self::of_guard(error),
         }
+    }
+
+    /// Whether the server refused the statement with this code, which [`text`] appends to the reason.
+    pub(crate) fn is_refusal(&self, code: u16) -> bool {
+        matches!(self, Self::Refused(reason) if reason.ends_with(&format!("({code})")))
     }
 
     /// The reason of a No. Returns an error if the server may still have locks or changes of the branch.

@@ -4,6 +4,9 @@
 
 // The test harness starts tests in alphabetical order, so the module with the slowest tests is named to sort first.
 mod all_rules;
+#[path = "../../../postgres/tests/postgres/binding_rules.rs"]
+mod binding_rules;
+mod bindings;
 mod cluster;
 mod crashes;
 mod fencing;

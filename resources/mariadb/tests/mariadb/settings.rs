@@ -17,6 +17,7 @@ use unanimo_mariadb::{ConnectError, ConnectionError, MariaDb, MariaDbOptions, Se
 use unanimo_participant::shared_journal::Promise;
 use unanimo_participant::{Bytes, ResourceManager as _};
 
+use crate::bindings::assert_binds;
 use crate::holds::id;
 use crate::reserving_processes::ReservingProcess;
 use crate::support::{
@@ -196,6 +197,7 @@ async fn unusual_session_defaults_of_the_server_do_no_harm() {
         .query_first("select count(*) from unanimo_branches")
         .await;
     assert_eq!(marks.unwrap(), Some(0));
+    assert_binds(&manager).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -205,6 +207,7 @@ async fn both_kinds_of_promise_work_in_oracle_mode() {
     let xa = world.xa().await;
     commit(&xa, 1, yes(&xa, 1, take_lamp()).await).await;
     assert_eq!(world.lamps().await.0, 19);
+    assert_binds(&xa).await;
 
     let world = World::at(&server.url(""), "oracle_reservations").await;
     let process = ReservingProcess::start(&world, "127.0.0.1:1").await;

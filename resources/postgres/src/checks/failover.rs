@@ -157,7 +157,7 @@ impl<D: Driver> FailoverCheck<D> {
         Err(ResourceError::failed(format!(
             "the database server lacks {promises}{commits} commits of this participant: a lagging standby has \
              become the primary, or a backup was restored. Restore the newest data, or restart the service to accept the loss; \
-             docs/operations/runbook.md, \"Branches changed by hand\""
+             if that start is refused, run the SQL in its error. See docs/operations/runbook.md, \"Branches changed by hand\""
         )))
     }
 }

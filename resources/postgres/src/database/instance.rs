@@ -17,6 +17,7 @@ use crate::branch::lock_holders::lock_holders;
 use crate::branch::operation::VoteResult;
 use crate::branch::refusal::{end_reading, no, refuse};
 use crate::branch::session::PromiseResult;
+use crate::checks::bindings::Bindings;
 use crate::checks::failover::FailoverCheck;
 use crate::checks::other_schemas::list_own_prepared;
 use crate::checks::start::StartCheck;
@@ -104,6 +105,10 @@ impl<D: Driver> Database<D> {
 
     pub(crate) fn journal(&self) -> &JournalClient<D> {
         &self.journal
+    }
+
+    pub(crate) fn bindings(&self) -> Bindings {
+        Bindings::new(&self.server, &self.start)
     }
 
     pub(crate) fn earlier_runs(&self) -> &EarlierRuns {

@@ -13,7 +13,8 @@ use tokio::time::timeout_at;
 use unanimo_core::{BUSY, HoldId, Vote, holds_of};
 use unanimo_participant::shared_journal::SharedJournal;
 use unanimo_participant::{
-    Bytes, Durable, LockHolder, Preparation, ResourceError, ResourceManager, Settlement, TransactionId,
+    BindingTable, Bytes, Durable, LockHolder, Preparation, ResourceError, ResourceManager, Settlement,
+    TransactionId,
 };
 
 use crate::branch::branches::Branch;
@@ -389,6 +390,10 @@ impl<R: Reservation<D::Connection>, D: Driver> ResourceManager for Reservations<
 
     async fn lock_holders(&self, transaction: TransactionId) -> Result<Vec<LockHolder>, ResourceError> {
         self.database.lock_holders(transaction).await
+    }
+
+    fn binding_table(&self) -> Option<Arc<dyn BindingTable>> {
+        Some(Arc::new(self.database.bindings()))
     }
 
     fn shared_journal(&self) -> Option<Arc<dyn SharedJournal>> {

@@ -10,7 +10,6 @@
 // to sort first.
 mod all_rules;
 mod cluster;
-mod duplicate_names;
 mod early_records;
 mod guards;
 mod holds;
@@ -23,10 +22,12 @@ mod tls;
 
 // These modules run only with `tokio-postgres`, except that `cancelled_waits` also runs with sqlx 0.9.
 mod all_rules_reserving;
+mod bindings;
 mod cancelled_begins;
 mod cancelled_waits;
 mod crashes;
 mod documented;
+mod duplicate_names;
 mod expired_holds;
 mod failover;
 mod fencing;
@@ -51,6 +52,7 @@ mod sweeps;
 mod why;
 
 mod absent_standby;
+mod binding_rules;
 mod driver;
 mod silent_proxy;
 mod stray_commits;

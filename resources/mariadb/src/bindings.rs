@@ -1,0 +1,64 @@
+//! The table that binds this database to a participant's data folder.
+
+use std::sync::Arc;
+
+use futures::future::BoxFuture;
+use mysql_async::prelude::Queryable as _;
+use mysql_async::{Row, from_row_opt};
+use unanimo_participant::database::BINDINGS;
+use unanimo_participant::{Binding, BindingTable, ResourceError};
+
+use crate::branch::database::Database;
+use crate::check::{ServerError, create_table, with_check_timeout};
+use crate::connections::deadline::{try_with_timeout, unavailable, with_timeout};
+use crate::connections::failure::NO_TABLE;
+use crate::connections::session::BEGIN;
+
+const CREATE: &str = "create table if not exists unanimo_bindings (
+    participant varchar(129) character set ascii collate ascii_bin primary key,
+    folder bigint not null,
+    version bigint not null
+) engine = InnoDB";
+
+pub(crate) struct Bindings(pub(crate) Arc<Database>);
+
+impl BindingTable for Bindings {
+    fn open(&self) -> BoxFuture<'_, Result<Option<Binding>, ResourceError>> {
+        Box::pin(async {
+            // Avoids the pools, because their first use kills the connections of earlier runs.
+            let mut connection = self.0.target().connect().await.map_err(unavailable)?;
+            let created = with_check_timeout(create_table(&mut connection, BINDINGS, CREATE)).await;
+            created.map_err(|error| match error {
+                ServerError::Query(_) => unavailable(error),
+                refused => ResourceError::failed(refused),
+            })?;
+            let select = Binding::select_sql(&self.0.names().owner());
+            let row = with_timeout(connection.query_first(select)).await?;
+            // Ignores a failed disconnect, because the socket closes either way.
+            let _ = connection.disconnect().await;
+            row.map_err(unavailable)?.map(parse).transpose()
+        })
+    }
+
+    fn advance(&self, binding: Binding) -> BoxFuture<'_, Result<Option<Binding>, ResourceError>> {
+        let advance = binding.advance_sql(
+            &self.0.names().owner(),
+            "on duplicate key update version = version",
+        );
+        Box::pin(async move {
+            let session = self.0.begin_finishing(BEGIN).await?;
+            let mut rows = match with_timeout(session.rows(&advance)).await? {
+                Err(failure) if failure.is_refusal(NO_TABLE) => Vec::new(),
+                rows => rows?,
+            };
+            try_with_timeout(session.run("commit")).await?;
+            session.end();
+            rows.pop().map(parse).transpose()
+        })
+    }
+}
+
+fn parse(row: Row) -> Result<Binding, ResourceError> {
+    let (folder, version) = from_row_opt(row).map_err(unavailable)?;
+    Ok(Binding { folder, version })
+}

@@ -1,0 +1,68 @@
+//! The table that binds this database to a participant's data folder.
+
+use std::sync::Arc;
+
+use futures::future::BoxFuture;
+use tokio_postgres::error::SqlState;
+use unanimo_participant::database::BINDINGS;
+use unanimo_participant::{Binding, BindingTable, ResourceError};
+
+use super::start::StartCheck;
+use crate::connections::connection::column;
+use crate::connections::failure::has_code;
+use crate::marks::FORCE_SYNCHRONOUS_COMMIT;
+use crate::server::Server;
+
+const CREATE: &str = "create table if not exists unanimo_bindings (
+    participant text collate \"C\" primary key,
+    folder bigint not null,
+    version bigint not null
+)";
+
+pub(crate) struct Bindings {
+    server: Arc<Server>,
+    start: Arc<StartCheck>,
+}
+
+impl Bindings {
+    pub(crate) fn new(server: &Arc<Server>, start: &Arc<StartCheck>) -> Self {
+        Self {
+            server: Arc::clone(server),
+            start: Arc::clone(start),
+        }
+    }
+
+    async fn query(&self, statements: &str) -> Result<Option<Binding>, ResourceError> {
+        let mut rows = match self.server.execute(statements).await? {
+            Err(error) if has_code(&error, &SqlState::UNDEFINED_TABLE) => return Ok(None),
+            rows => rows.map_err(ResourceError::unavailable)?,
+        };
+        let Some(row) = rows.pop() else {
+            return Ok(None);
+        };
+        let number = |index| {
+            column(Some(&row), index)
+                .parse()
+                .map_err(ResourceError::unavailable)
+        };
+        Ok(Some(Binding {
+            folder: number(0)?,
+            version: number(1)?,
+        }))
+    }
+}
+
+impl BindingTable for Bindings {
+    fn open(&self) -> BoxFuture<'_, Result<Option<Binding>, ResourceError>> {
+        Box::pin(async {
+            self.start.create_table(BINDINGS, CREATE).await?;
+            self.query(&Binding::select_sql(&self.server.names.owner())).await
+        })
+    }
+
+    fn advance(&self, binding: Binding) -> BoxFuture<'_, Result<Option<Binding>, ResourceError>> {
+        let advance = binding.advance_sql(&self.server.names.owner(), "on conflict do nothing");
+        let durably = format!("select where {FORCE_SYNCHRONOUS_COMMIT} is null; {advance}");
+        Box::pin(async move { self.query(&durably).await })
+    }
+}

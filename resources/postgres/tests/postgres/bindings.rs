@@ -1,0 +1,52 @@
+//! The binding of a data folder to its database.
+
+use unanimo_participant::{ParticipantOptions, ResourceError, ResourceManager as _};
+use unanimo_postgres::{Postgres, PostgresOptions};
+
+use crate::binding_rules::check_bindings;
+use crate::support::{Plan, Plans, TIMEOUT, World, run, take_seat};
+
+async fn run_sql(world: &World, sql: &str) {
+    world.client.batch_execute(sql).await.unwrap();
+}
+
+async fn connect(url: &str, participant: &ParticipantOptions) -> Postgres {
+    let mut options = PostgresOptions::new(url, participant);
+    (options.operation_timeout, options.idle_timeout) = (TIMEOUT, 10 * TIMEOUT);
+    Postgres::connect_with(options).await.unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_folder_with_prepared_transactions_runs_only_on_its_database() {
+    check_bindings("bound", take_seat(1), run_sql, async |url, options| {
+        connect(url, options).await.operation(run)
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_folder_with_postgres_reservations_runs_only_on_its_database() {
+    let plan = Plan::new([&["insert into seats values (1, 'a')"], &[], &[]]);
+    check_bindings("bound_reserving", plan.bytes(), run_sql, async |url, options| {
+        connect(url, options).await.reservation(Plans)
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_role_that_cannot_create_the_bindings_gets_their_sql() {
+    let world = World::new("unbound").await;
+    world.start().await;
+    run_sql(&world, "create role unbound; grant usage on schema unbound to unbound; grant all on unanimo_marks to unbound").await;
+    let mut options = world.options();
+    options.role = Some("unbound".to_owned());
+    let table = Postgres::connect_with(options)
+        .await
+        .unwrap()
+        .binding_table()
+        .unwrap();
+    let error = table.open().await.unwrap_err();
+    assert!(matches!(error, ResourceError::Failed { .. }), "{error}");
+    run_sql(&world, error.to_string().split_once('\n').unwrap().1).await;
+    assert_eq!(table.open().await.unwrap(), None);
+}
