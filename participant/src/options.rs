@@ -68,7 +68,8 @@ pub struct ParticipantOptions {
     /// disk. Default 1 s.
     pub forget_pause: Duration,
     /// Shutdown timeout: how long a shutdown waits for the decisions of branches in doubt, again for running calls of the resource
-    /// manager, and again for the application's own methods. Default 5 s; recovery finishes the rest.
+    /// manager, and again for the application's own methods; half as long to advance the [`Binding`](crate::Binding). Default 5 s;
+    /// recovery finishes the rest.
     pub shutdown_patience: Duration,
     /// Linger of commits that answer [`Durable::AfterSync`](crate::Durable::AfterSync): how long a commit may wait for others to share its
     /// `sync`. The commit's holds may last until that `sync`. Default 300 ms: the linger delays only the acknowledgement, not the

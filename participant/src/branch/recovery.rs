@@ -98,7 +98,7 @@ impl BranchRecovery {
     pub(crate) async fn bind_database(&self, interval: Duration) -> Option<()> {
         if let Some(binding) = self.binding.clone() {
             binding.bind().await?;
-            self.spawn_until_stopped(async move { binding.keep_covering(interval).await });
+            self.spawn_until_stopped(async move { binding.advance_periodically(interval).await });
         }
         Some(())
     }

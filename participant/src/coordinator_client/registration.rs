@@ -197,21 +197,16 @@ impl Registrar {
         }
         self.identity.set(identity);
         let recovering = async {
-            if self
-                .recovery
-                .bind_database(check_interval(&self.options))
-                .await
-                .is_some()
-            {
-                self.recovery.abort_unpromised(&self.unpromised).await;
-                self.lifecycle.register();
-            }
+            self.recovery.bind_database(check_interval(&self.options)).await?;
+            self.recovery.abort_unpromised(&self.unpromised).await;
+            self.lifecycle.register();
+            Some(())
         };
         // Both are cancel-safe.
         tokio::select! {
             biased;
             _ = self.lifecycle.stopped() => {}
-            () = recovering => {}
+            _ = recovering => {}
         }
     }
 

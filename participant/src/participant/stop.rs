@@ -153,9 +153,6 @@ impl Inner {
             self.tasks.wait().await;
             self.commit_syncer.sync().await;
             self.set_aside.retry_at_shutdown().await;
-            if let Some(binding) = &self.binding {
-                binding.cover_commits().await;
-            }
             if let Some(heartbeats) = &self.heartbeats {
                 heartbeats.leave().await;
             }
@@ -175,6 +172,15 @@ impl Inner {
             {
                 self.lifecycle.stop(reason);
             }
+        }
+        // Comes last, because a commit counts only once its record is durable.
+        if let Some(binding) = &self.binding
+            && timeout(shutdown_timeout / 2, binding.advance_after_commits())
+                .await
+                .is_err()
+        {
+            let participant = &self.options.name;
+            tracing::warn!(%participant, "shutdown timeout: cannot advance the binding; a recent copy of the database would be accepted");
         }
         self.lifecycle.stop(StopReason::Shutdown);
     }

@@ -100,12 +100,14 @@ async fn a_folder_keeps_its_database_after_a_power_loss_at_any_step_of_binding()
 #[tokio::test]
 async fn a_copy_of_the_database_from_before_the_last_commit_is_refused_after_a_shutdown() {
     let (world, row) = with_database(World::new(), false);
-    let mut options = world.options();
-    options.shutdown_patience = Duration::from_secs(60);
-    let (participant, peer) = world.start_with(options).await;
+    let (participant, peer) = world.start().await;
     let copy = row.get();
     peer.yes(transaction(1)).await;
     peer.commit(transaction(1)).await.unwrap();
+    // A hung call uses up the shutdown's other timeouts.
+    world.recorder.hold(Call::Prepare);
+    tokio::spawn(async move { peer.prepare(transaction(2), "yes").await });
+    eventually("preparing", || world.recorder.is_running(transaction(2))).await;
     participant.shutdown().await;
     row.set(copy);
     assert_refused(&world, "older than the data folder").await;

@@ -35,7 +35,7 @@ impl BindingTable for Bindings {
             let select = Binding::select_sql(&self.0.names().owner());
             let row = with_timeout(connection.query_first(select)).await?;
             // Ignores a failed disconnect, because the socket closes either way.
-            let _ = connection.disconnect().await;
+            let _ = with_timeout(connection.disconnect()).await;
             row.map_err(unavailable)?.map(parse).transpose()
         })
     }

@@ -280,7 +280,7 @@ impl<D: Driver> ResourceManager for PostgresManager<D> {
     }
 
     fn binding_table(&self) -> Option<Arc<dyn BindingTable>> {
-        Some(Arc::new(self.database.bindings()))
+        self.database.binding_table()
     }
 
     fn shared_journal(&self) -> Option<Arc<dyn SharedJournal>> {

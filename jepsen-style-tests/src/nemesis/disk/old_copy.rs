@@ -21,8 +21,8 @@ use crate::cluster::{Cluster, Member};
 use crate::evidence::{ParticipantEvidence, read_journal};
 use crate::network::{Host, Rule};
 
-/// Log messages of a process that refuses old data: the cluster knows a later generation, the data folder of a known process is empty, or a
-/// node's log contradicts its table.
+/// Log messages of a process that refuses old data: its database is bound to another folder, the cluster knows a later generation, the
+/// data folder of a known process is empty, or a node's log contradicts its table.
 const REFUSALS: [&str; 5] = [
     "the database belongs to another data folder",
     "runs from an old copy of its data",

@@ -20,7 +20,7 @@ enum BindingState {
     Unchecked,
     /// The cluster has not confirmed the folder yet.
     Checked(Binding),
-    /// The version was raised after this number of commits of this run.
+    /// `commits` is the commit counter at the last advance.
     Bound { binding: Binding, commits: u64 },
 }
 
@@ -55,21 +55,21 @@ impl BindingGuard {
         }
     }
 
-    /// Compares both sides without changing them. Precedes recovery, which kills the sessions that have this participant's name.
+    /// Compares the file with the row. Precedes recovery, which kills the sessions that have this participant's name.
     pub(crate) async fn check(&self) -> Option<()> {
         let binding = self
             .stop_on_error(self.file.read().await)?
             .unwrap_or_else(Binding::random);
         let open = || {
             let opened = self.table.open().map(|opened| match opened {
-                // A user with privileges only on the other tables keeps working, unless that would disable an existing check.
-                Err(ResourceError::Failed { source }) if binding.is_new() => Ok(Err(source)),
+                // An unbound folder starts without access to the table, so that an upgrade needs no new privilege.
+                Err(ResourceError::Failed { source }) if binding.is_unbound() => Ok(Err(source)),
                 opened => opened.map(Ok),
             });
             opened.boxed()
         };
         match self.supervisor.retry_until_done("read binding", open).await? {
-            Ok(None) if binding.is_new() => {}
+            Ok(None) if binding.is_unbound() => {}
             Ok(row) => _ = self.compare(binding, row)?,
             Err(error) => {
                 let (participant, error) = (&self.options.name, error_chain(&*error));
@@ -87,7 +87,7 @@ impl BindingGuard {
         let mut state = self.state.lock().await;
         if let BindingState::Checked(binding) = *state {
             // The id is durable first, or after a crash the folder would not recognise its own row.
-            if binding.is_new() {
+            if binding.is_unbound() {
                 self.stop_on_error(self.file.write(binding).await)?;
             }
             *state = self.advance(binding).await?;
@@ -95,16 +95,16 @@ impl BindingGuard {
         Some(())
     }
 
-    /// Calls [`cover_commits`](Self::cover_commits) periodically, until the shutdown begins.
-    pub(crate) async fn keep_covering(&self, interval: Duration) -> Option<()> {
+    /// Calls [`advance_after_commits`](Self::advance_after_commits) periodically, until the shutdown begins.
+    pub(crate) async fn advance_periodically(&self, interval: Duration) -> Option<()> {
         loop {
             self.supervisor.wait(interval).await?;
-            self.cover_commits().await?;
+            self.advance_after_commits().await?;
         }
     }
 
     /// Advances if a branch has committed since the last advance. During a shutdown it makes only one attempt.
-    pub(crate) async fn cover_commits(&self) -> Option<()> {
+    pub(crate) async fn advance_after_commits(&self) -> Option<()> {
         let mut state = self.state.lock().await;
         self.lifecycle.check_running().ok()?;
         if let BindingState::Bound { binding, commits } = *state

@@ -24,7 +24,7 @@ impl Binding {
     }
 
     /// Whether the folder has never seen its row in a database.
-    pub(super) fn is_new(self) -> bool {
+    pub(super) fn is_unbound(self) -> bool {
         self.version == 0
     }
 
@@ -34,7 +34,7 @@ impl Binding {
     #[must_use]
     pub fn advance_sql(self, owner: &str, keep_existing: &str) -> String {
         let Self { folder, version } = self;
-        let insert = match self.is_new() {
+        let insert = match self.is_unbound() {
             true => format!("{} {keep_existing}; ", self.insert_sql(owner)),
             false => String::new(),
         };
@@ -62,7 +62,7 @@ impl Binding {
     /// The SQL with which an operator binds a database to this folder.
     pub(super) fn override_sql(self, owner: &str) -> String {
         let delete = format!("delete from {BINDINGS} where participant = '{owner}';");
-        match self.is_new() {
+        match self.is_unbound() {
             true => delete,
             false => format!("{delete} {};", self.insert_sql(owner)),
         }

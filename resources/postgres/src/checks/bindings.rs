@@ -7,8 +7,10 @@ use tokio_postgres::error::SqlState;
 use unanimo_participant::database::BINDINGS;
 use unanimo_participant::{Binding, BindingTable, ResourceError};
 
+use super::failover::FailoverCheck;
 use super::start::StartCheck;
 use crate::connections::connection::column;
+use crate::connections::driver::Driver;
 use crate::connections::failure::has_code;
 use crate::marks::FORCE_SYNCHRONOUS_COMMIT;
 use crate::server::Server;
@@ -19,16 +21,22 @@ const CREATE: &str = "create table if not exists unanimo_bindings (
     version bigint not null
 )";
 
-pub(crate) struct Bindings {
+pub(crate) struct Bindings<D: Driver> {
     server: Arc<Server>,
     start: Arc<StartCheck>,
+    failover: Arc<FailoverCheck<D>>,
 }
 
-impl Bindings {
-    pub(crate) fn new(server: &Arc<Server>, start: &Arc<StartCheck>) -> Self {
+impl<D: Driver> Bindings<D> {
+    pub(crate) fn new(
+        server: &Arc<Server>,
+        start: &Arc<StartCheck>,
+        failover: &Arc<FailoverCheck<D>>,
+    ) -> Self {
         Self {
             server: Arc::clone(server),
             start: Arc::clone(start),
+            failover: Arc::clone(failover),
         }
     }
 
@@ -52,7 +60,7 @@ impl Bindings {
     }
 }
 
-impl BindingTable for Bindings {
+impl<D: Driver> BindingTable for Bindings<D> {
     fn open(&self) -> BoxFuture<'_, Result<Option<Binding>, ResourceError>> {
         Box::pin(async {
             self.start.create_table(BINDINGS, CREATE).await?;
@@ -63,6 +71,10 @@ impl BindingTable for Bindings {
     fn advance(&self, binding: Binding) -> BoxFuture<'_, Result<Option<Binding>, ResourceError>> {
         let advance = binding.advance_sql(&self.server.names.owner(), "on conflict do nothing");
         let durably = format!("select where {FORCE_SYNCHRONOUS_COMMIT} is null; {advance}");
-        Box::pin(async move { self.query(&durably).await })
+        Box::pin(async move {
+            // A higher version on a server that lacks commits would make the complete data look like an old copy.
+            self.failover.check_server().await?;
+            self.query(&durably).await
+        })
     }
 }

@@ -70,14 +70,19 @@ impl<D: Driver> FailoverCheck<D> {
     /// Removes these commits. Called before their marks are deleted. Checks the server first, because this may be the first call since a
     /// failover.
     pub(crate) async fn forget(&self, transactions: &[TransactionId]) -> Result<(), ResourceError> {
-        let rows = self.server.rows(&read_source(self.start.kind().table())).await?;
-        let columns = [0, 1, 2].map(|index| column(rows.first(), index).to_owned());
-        self.check_source(&columns).await?;
+        self.check_server().await?;
         let mut commits = self.commits();
         for transaction in transactions {
             commits.remove(transaction);
         }
         Ok(())
+    }
+
+    /// Checks the server that the connections for decisions reach.
+    pub(crate) async fn check_server(&self) -> Result<(), ResourceError> {
+        let rows = self.server.rows(&read_source(self.start.kind().table())).await?;
+        let columns = [0, 1, 2].map(|index| column(rows.first(), index).to_owned());
+        self.check_source(&columns).await
     }
 
     fn commits(&self) -> MutexGuard<'_, BTreeSet<TransactionId>> {

@@ -8,7 +8,7 @@ use tokio::time::{timeout, timeout_at};
 use unanimo_core::{BUSY, Vote};
 use unanimo_participant::database::{EarlierRuns, HoldExpiry, abort_interrupted, admit_heartbeat, sweep};
 use unanimo_participant::shared_journal::SharedState;
-use unanimo_participant::{Durable, LockHolder, Preparation, ResourceError, TransactionId};
+use unanimo_participant::{BindingTable, Durable, LockHolder, Preparation, ResourceError, TransactionId};
 
 use super::journal_client::JournalClient;
 use super::sessions::Sessions;
@@ -107,8 +107,10 @@ impl<D: Driver> Database<D> {
         &self.journal
     }
 
-    pub(crate) fn bindings(&self) -> Bindings {
-        Bindings::new(&self.server, &self.start)
+    /// None with a shared journal.
+    pub(crate) fn binding_table(&self) -> Option<Arc<dyn BindingTable>> {
+        let failover = self.failover.as_ref()?;
+        Some(Arc::new(Bindings::new(&self.server, &self.start, failover)))
     }
 
     pub(crate) fn earlier_runs(&self) -> &EarlierRuns {

@@ -393,7 +393,7 @@ impl<R: Reservation<D::Connection>, D: Driver> ResourceManager for Reservations<
     }
 
     fn binding_table(&self) -> Option<Arc<dyn BindingTable>> {
-        Some(Arc::new(self.database.bindings()))
+        self.database.binding_table()
     }
 
     fn shared_journal(&self) -> Option<Arc<dyn SharedJournal>> {

@@ -1,10 +1,10 @@
 //! The binding of a data folder to its database.
 
-use unanimo_participant::{ParticipantOptions, ResourceError, ResourceManager as _};
+use unanimo_participant::{Binding, ParticipantOptions, ResourceError, ResourceManager as _};
 use unanimo_postgres::{Postgres, PostgresOptions};
 
 use crate::binding_rules::check_bindings;
-use crate::support::{Plan, Plans, TIMEOUT, World, run, take_seat};
+use crate::support::{Plan, Plans, TIMEOUT, World, commit, run, take_seat, yes};
 
 async fn run_sql(world: &World, sql: &str) {
     world.client.batch_execute(sql).await.unwrap();
@@ -49,4 +49,25 @@ async fn a_role_that_cannot_create_the_bindings_gets_their_sql() {
     assert!(matches!(error, ResourceError::Failed { .. }), "{error}");
     run_sql(&world, error.to_string().split_once('\n').unwrap().1).await;
     assert_eq!(table.open().await.unwrap(), None);
+}
+
+#[tokio::test]
+async fn the_binding_does_not_advance_on_a_server_that_lacks_a_commit() {
+    let world = World::new("lossy").await;
+    let postgres = world.start().await;
+    let table = postgres.binding_table().unwrap();
+    table.open().await.unwrap();
+    let row = table
+        .advance(Binding {
+            folder: 7,
+            version: 0,
+        })
+        .await
+        .unwrap()
+        .unwrap();
+    commit(&postgres, 1, yes(&postgres, 1, take_seat(1)).await).await;
+    run_sql(&world, "truncate unanimo_marks").await;
+    let error = table.advance(row).await.unwrap_err();
+    assert!(error.to_string().contains("lacks 1 commits"), "{error}");
+    assert_eq!(table.open().await.unwrap(), Some(row));
 }

@@ -129,7 +129,10 @@ async fn a_promoted_standby_keeps_replicated_promises() {
     let shop = Shop::start().await;
     let url = &servers.world.url;
     let sharing = Process::start(url, shop.without_folder("sharing", 1)).await;
-    let alone = Process::start(url, shop.options("with_folder", 2)).await;
+    let mut options = shop.options("with_folder", 2);
+    // Postpones the next advance of the binding, which the asynchronous standby could miss.
+    options.retry_pause_max = Duration::from_secs(20);
+    let alone = Process::start(url, options).await;
     let other = Process::start(&elsewhere.url, shop.without_folder("not_promoted", 3)).await;
     let both = ["sharing", "with_folder"];
     take_seats(&shop, &both, 1..5).await;
