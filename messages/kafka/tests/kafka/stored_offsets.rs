@@ -15,7 +15,7 @@ use crate::log;
 use crate::network::KafkaProxy;
 use crate::outcomes::publish;
 use crate::server::{client, create_topic, network, options, until_committed};
-use crate::support::{TIMEOUT, fresh_folder, message, number, receive};
+use crate::support::{TIMEOUT, fresh_folder, message, next_delivery, number, receive};
 
 static POSTGRES: LazyLock<PostgresServer> =
     LazyLock::new(|| PostgresServer::start(&fresh_folder(), &[]).unwrap());
@@ -175,8 +175,9 @@ async fn nothing_is_delivered_while_the_offsets_cannot_be_read() {
     // Skips the queued errors of retries.
     let first = async {
         loop {
-            if let Ok(delivery) = subscriber.receive().await {
-                return number(&delivery);
+            match next_delivery(&mut subscriber).await {
+                Ok(delivery) => return number(&delivery),
+                Err(error) => assert!(error.to_string().contains("consumer_tables"), "{error}"),
             }
         }
     };

@@ -8,7 +8,7 @@ use tokio_postgres::Client;
 use unanimo_client::Decision;
 use unanimo_core::RequestHash;
 use unanimo_participant::shared_journal::{Lookup, SharedJournal};
-use unanimo_participant::{Bytes, ResourceManager, Statistics, StopReason};
+use unanimo_participant::{Bytes, ResourceManager, StopReason};
 
 use crate::cluster::Shop;
 use crate::holds::{HOUR, id};
@@ -100,19 +100,7 @@ impl Servers {
 
 /// Waits until a process knows that the server has prepared its transaction.
 async fn wait_for_promise(process: &Process) {
-    wait_for_statistics(process, |statistics| statistics.in_doubt > 0).await;
-}
-
-async fn wait_for_statistics(process: &Process, holds: fn(&Statistics) -> bool) {
-    let deadline = tokio::time::Instant::now() + TIMEOUT;
-    while !holds(&process.participant.statistics()) {
-        assert!(
-            tokio::time::Instant::now() < deadline,
-            "timed out: {:?}",
-            process.participant.statistics()
-        );
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    process.wait_until(|statistics| statistics.in_doubt > 0).await;
 }
 
 async fn take_seats(shop: &Shop, names: &[&str], seats: std::ops::Range<u32>) {
@@ -210,7 +198,7 @@ async fn a_stale_promoted_standby_is_refused() {
     take_seats(&shop, &both, 5..9).await;
     // Waits until the last commit is acknowledged, so that the cluster knows the journal's position.
     servers.wait_for_commits().await;
-    wait_for_statistics(&alone, |statistics| statistics.in_flight == 0).await;
+    alone.wait_until(|statistics| statistics.in_flight == 0).await;
     let lock = "select pg_advisory_lock(86)";
     elsewhere.client.batch_execute(lock).await.unwrap();
     let slow = Script::new(&[&wait_for_lock(86)]);

@@ -92,7 +92,9 @@ async fn fence_during_confirm(world: &World) {
     let is_listed = "select exists (select from unanimo_processes where address = '127.0.0.1:1')";
     // Retries, because fencing does not wait for the end of the heartbeat's session.
     timeout(TIMEOUT, async {
-        while journal.heartbeat(PAUSED).await.is_err() {}
+        while let Err(error) = journal.heartbeat(PAUSED).await {
+            assert!(matches!(error, ResourceError::Unavailable { .. }), "{error}");
+        }
     })
     .await
     .unwrap();

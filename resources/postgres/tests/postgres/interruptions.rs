@@ -92,17 +92,18 @@ async fn a_timed_out_operation_is_cancelled_at_the_server() {
     let operation = Script::new(&[wait]).bytes();
     // On a busy machine the timeout may expire before the operation begins.
     let deadline = tokio::time::Instant::now() + TIMEOUT;
-    loop {
-        let result = postgres.prepare(transaction(1), operation.clone()).await;
+    let error = loop {
+        let error = postgres
+            .prepare(transaction(1), operation.clone())
+            .await
+            .unwrap_err()
+            .to_string();
         postgres.abort(transaction(1), None).await.unwrap();
-        if result
-            .as_ref()
-            .is_err_and(|error| error.to_string().contains("took longer than 300ms"))
-        {
-            break;
+        if !error.contains("did not begin the SQL transaction") || tokio::time::Instant::now() > deadline {
+            break error;
         }
-        assert!(tokio::time::Instant::now() < deadline, "{result:?}");
-    }
+    };
+    assert!(error.contains("took longer than 300ms"), "{error}");
     let is_waiting = world.client.query_one(IS_WAITING, &[]).await.unwrap();
     assert!(!is_waiting.get::<_, bool>(0));
 }

@@ -6,7 +6,7 @@ use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;
 use unanimo_client::{Decision, Operation, SubmitError};
-use unanimo_participant::{Bytes, Participant, ParticipantOptions, ResourceManager};
+use unanimo_participant::{Bytes, Participant, ParticipantOptions, ResourceManager, Statistics};
 use unanimo_postgres::{Postgres, PostgresOptions};
 
 use crate::cluster::Shop;
@@ -73,9 +73,17 @@ impl Process {
     }
 
     async fn wait_until_registered(&self) {
+        self.wait_until(|statistics| statistics.registered).await;
+    }
+
+    pub(crate) async fn wait_until(&self, holds: fn(&Statistics) -> bool) {
         let deadline = tokio::time::Instant::now() + TIMEOUT;
-        while !self.participant.statistics().registered {
-            assert!(tokio::time::Instant::now() < deadline, "registration timed out");
+        while !holds(&self.participant.statistics()) {
+            assert!(
+                tokio::time::Instant::now() < deadline,
+                "timed out: {:?}",
+                self.participant.statistics()
+            );
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     }
