@@ -19,7 +19,7 @@ use crate::config::{
 /// The commands about the configuration of a node. All read the same environment variables as `unanimo serve`.
 #[derive(Clone, Debug, Subcommand)]
 pub enum ConfigCommand {
-    /// Name all problems that would keep a node from starting here. The node may be running.
+    /// List all problems that would prevent a node from starting on this machine. The node may be running.
     Check {
         /// The node's configuration file.
         file: PathBuf,
@@ -127,7 +127,7 @@ fn check_writable(folder: &Path) -> Option<String> {
     ))
 }
 
-/// None without TLS, or if the configuration lacks a valid cluster, node or roles to compare the certificate with.
+/// Why the node's certificate is unusable. None without TLS, or without a valid cluster, node and roles to compare it with.
 fn certificate_problem(draft: &Draft) -> Option<String> {
     let Some(TlsConfig::On { certificates, .. }) = &draft.tls else {
         return None;

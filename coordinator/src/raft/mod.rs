@@ -5,7 +5,7 @@
 //! transaction (R1).
 //!
 //! ```text
-//! propose ──> openraft ──> log ──────────> journal              durable before it counts
+//! propose ──> openraft ──> log ──────────> journal              synced before it is acknowledged
 //!                 │  └────> network ─────> other nodes
 //!                 └───────> state_machine ──> table, snapshot   decisions
 //! ```

@@ -70,5 +70,10 @@ mod tests {
             branches.insert(transaction(5), second(50), second(41)),
             [transaction(3)]
         );
+        // The maximum alone would evict only one of these.
+        assert_eq!(
+            branches.insert(transaction(6), second(90), second(61)),
+            [transaction(4), transaction(5)]
+        );
     }
 }

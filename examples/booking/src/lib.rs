@@ -1,4 +1,4 @@
-//! Journeys of a seat, a room and a payment: booked at three services, or at none.
+//! Books a journey (a seat, a room and a payment) atomically across three services.
 //!
 //! The application ([`journey`]) calls the services sequentially, because the price depends on the seat and the room. All three join one
 //! interactive transaction: claims are provisional holds until the commit, and are released if the card is refused, a call fails, or a

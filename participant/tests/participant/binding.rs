@@ -185,7 +185,7 @@ async fn a_binding_file_needs_format_1_and_its_checksum() {
             "values ('test/stock', 7, 12)",
         ),
         ("format=1 folder=7 version=10 crc32c=b9af7e42\n", "damaged"),
-        ("format=2 folder=7 version=12\n", "later version"),
+        ("format=2 folder=7 version=12 crc32c=aeb1f875\n", "later version"),
         ("", "damaged"),
     ] {
         let (world, _) = with_database(World::new(), false);

@@ -3,7 +3,7 @@
 //! Raft waits for the leader's lease to expire and then for an election timeout, about a second in all, because a silent leader may just be
 //! slow. A dead process differs from a slow one: its connections break, and new ones are refused. So each follower keeps a health stream to
 //! the leader. When this stream or a stream of the leader's requests breaks, the follower probes the leader, and starts an election if the
-//! connection is refused. Any other result, such as a timeout, is left to Raft.
+//! connection is refused or another node answers. Any other result, such as a timeout, is left to Raft.
 //!
 //! A false positive costs time, not safety. Every winner of an election has all committed entries, and a leader that was alive steps
 //! down. Ignoring the lease is safe because no read relies on it: see
@@ -178,7 +178,7 @@ impl LeaderWatch {
             Ok(Err(error)) => {
                 tracing::info!(%error, "early election refused; waiting for the election timeout")
             }
-            Err(error) => tracing::debug!(%error, "the replica has stopped"),
+            Err(error) => tracing::debug!(%error, "early election not started: the replica has stopped"),
         }
     }
 

@@ -7,8 +7,7 @@ use unanimo_participant::ResourceError;
 
 use super::failure::{BoxError, Failure};
 
-/// Timeout of the statements that apply a decision, which wait for the disk. After a timeout the server still completes them, and the next
-/// attempt finds their effect.
+/// Statement timeout, long enough for a wait for the disk. After a timeout the server may still complete the statement.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The result of a statement, or an error after [`TIMEOUT`].
