@@ -98,8 +98,8 @@ pub(crate) fn journal_options(options: &ParticipantOptions) -> Options {
     // segment's file open.
     journal.reads_back = false;
     // A record holds the redo, the members' names, and little else.
-    let names = options.request.members * 80;
-    let record = options.redo_bytes.saturating_add(names + 4096);
+    let names = options.request.members.saturating_mul(80);
+    let record = options.redo_bytes.saturating_add(names).saturating_add(4096);
     journal.max_record_bytes = u32::try_from(record).unwrap_or(u32::MAX);
     // Half of the journal's queue has room for one record of each branch in flight, plus the tombstones that await the branch table. The
     // other half is for records of aborted branches, which do not count as in flight; once that half is used up, new branches are refused.

@@ -399,3 +399,10 @@ fn a_generation_that_only_closed_transactions_does_not_block_the_next_start() {
         );
     }
 }
+
+#[test]
+fn unlimited_members_give_the_largest_record_size() {
+    let mut options = options();
+    options.request.members = usize::MAX;
+    assert_eq!(journal_options(&options).max_record_bytes, u32::MAX);
+}

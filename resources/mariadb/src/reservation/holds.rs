@@ -17,7 +17,7 @@ use super::decision::{End, unreadable};
 use super::{Reservation, Reservations, hold_table};
 use crate::branch::database::Database;
 use crate::check::{create_table, with_check_timeout};
-use crate::connections::deadline::{TIMEOUT, unavailable};
+use crate::connections::deadline::{TIMEOUT, unavailable, with_timeout};
 use crate::connections::failure::{BoxError, Failure};
 use crate::connections::session::{BEGIN, RELEASE_GUARD, ROLLBACK, Session};
 use crate::connections::sql::Sql;
@@ -169,7 +169,7 @@ impl<R: Reservation> Reservations<R> {
             let created = create_table(&mut connection, hold_table::TABLE, hold_table::CREATE);
             with_check_timeout(created).await.map_err(unavailable)?;
             // Ignores a failed disconnect, because the table exists and this connection is not used again.
-            let _ = connection.disconnect().await;
+            let _ = with_timeout(connection.disconnect()).await;
             let Self {
                 database,
                 service,
