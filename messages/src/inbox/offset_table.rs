@@ -30,7 +30,7 @@ const MARIADB: &str = "create table if not exists unanimo_inbox_offsets (
     primary key (consumer, log, next_offset)
 ) engine = InnoDB row_format = dynamic";
 
-const POSTGRES_ADD: &str = "insert into unanimo_inbox_offsets values ($1, $2, $3, $4) on conflict do nothing";
+const POSTGRES_ADD: &str = "insert into unanimo_inbox_offsets values ($1, $2, $3, $4) on conflict (consumer, log, next_offset) do nothing";
 
 const MARIADB_ADD: &str =
     "insert into unanimo_inbox_offsets values (?, ?, ?, ?) on duplicate key update from_offset = from_offset";

@@ -16,7 +16,8 @@ pub(super) const TABLES: i64 = 40;
 pub(super) struct DayTable {
     pub(super) name: String,
     pub(super) create: String,
-    /// Inserts the mark. Changes one row if the message is new.
+    /// Inserts the mark. Changes one row if the message is new. On PostgreSQL its conflict target makes it fail without the primary key,
+    /// which `pg_restore` adds after the rows: every message would count as new.
     pub(super) insert: String,
     /// Counts a duplicate in the mark's row. None if `insert` does so.
     pub(super) count: Option<String>,
@@ -79,7 +80,7 @@ impl DayTable {
                 "text collate \"C\"",
                 "",
                 format!(
-                    "{insert} select $1, $2 where {FORCE_SYNCHRONOUS_COMMIT} is not null on conflict do nothing"
+                    "{insert} select $1, $2 where {FORCE_SYNCHRONOUS_COMMIT} is not null on conflict (consumer, message) do nothing"
                 ),
                 Some(format!(
                     "update {name} set deliveries = deliveries + 1 where consumer = $1 and message = $2"

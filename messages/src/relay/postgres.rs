@@ -63,8 +63,13 @@ const LOCK: &str = "select case when pg_try_advisory_lock(hashtextextended('unan
                     from (values ('unanimo_outbox'::regclass::oid)) found (outbox)";
 
 /// Replaces transaction ids that this server has not reached yet: after a restore from a dump, the rows carry another server's ids.
-const ADOPT: &str = "update unanimo_outbox set written_by = pg_current_xact_id() \
-                     where written_by >= pg_snapshot_xmax(pg_current_snapshot())";
+/// Changes one batch, because a whole backlog may take longer than [`TIMEOUT`]. Starts at the id `$1`, and returns the batch's last id.
+const ADOPT: &str = "with batch as (select position, written_by from unanimo_outbox \
+                     where written_by >= greatest(pg_snapshot_xmax(pg_current_snapshot()), $1::text::xid8) \
+                     order by written_by limit 10000), \
+                     adopted as (update unanimo_outbox set written_by = pg_current_xact_id() \
+                     where position = any(array(select position from batch))) \
+                     select written_by::text from batch order by batch.written_by desc limit 1";
 
 /// A snapshot to which nothing is visible.
 const NOTHING: &str = "1:1:";
@@ -257,7 +262,11 @@ impl OutboxDatabase for PostgresDatabase {
             backlog: None,
             log: None,
         };
-        store.outbox.query(ADOPT, &[]).await?;
+        let mut from = "0".to_owned();
+        while let Some(last) = store.outbox.query(ADOPT, &[&from]).await?.first() {
+            from = last.try_get(0)?;
+            answered_at.send_replace(Instant::now());
+        }
         store.rewind().await?;
         let follow = |pause| (Log::follow(Arc::clone(&self.connector)), pause);
         store.log = self.log_pause.map(follow);

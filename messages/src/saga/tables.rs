@@ -67,7 +67,7 @@ pub async fn create_saga_tables(sql: &mut impl Sql) -> Result<(), BoxError> {
 }
 
 const INSERT_POSTGRES: &str = "insert into unanimo_sagas (saga, id, status, step, since, revision, effects, state, due) \
-     values ($1, $2, 'running', $3, $4, 0, '[]', $5, $6) on conflict do nothing";
+     values ($1, $2, 'running', $3, $4, 0, '[]', $5, $6) on conflict (saga, id) do nothing";
 
 /// A durability barrier for a duplicate insert. The row lock is written to the WAL, so the commit waits until the synchronous standbys have
 /// the saga, whose own commit may have been interrupted.

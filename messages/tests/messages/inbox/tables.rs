@@ -1,12 +1,14 @@
-//! Creation of the tables: concurrently, and without the CREATE privilege.
+//! Creation of the tables: concurrently, without the CREATE privilege, and by a restore.
 
 use local_processes::MariaDbServer;
 use unanimo_core::error_chain;
-use unanimo_messages::saga::create_saga_tables;
-use unanimo_messages::{Connection as _, Database as _, Dialect, Outbox, create_consumer_tables};
+use unanimo_messages::saga::{Progress, Saga, Step, create_saga_tables};
+use unanimo_messages::{
+    Connection as _, Database as _, Dialect, Inbox, Message, Outbox, create_consumer_tables,
+};
 
-use super::session::Service;
-use super::world::World;
+use super::session::{Service, Session};
+use super::world::{World, message};
 use crate::servers::folder;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -88,4 +90,37 @@ async fn tables_are_created_although_the_default_row_format_is_compact() {
     create_saga_tables(&mut sql).await.unwrap();
     let compact = "select count(*) from information_schema.tables where table_schema = 'main' and row_format = 'Compact'";
     assert_eq!(world.integers(compact).await, [0]);
+}
+
+/// `pg_restore` adds primary keys after the rows.
+#[tokio::test]
+async fn nothing_counts_as_new_while_a_table_lacks_its_primary_key() {
+    let world = World::new(Dialect::Postgres, "without_keys").await;
+    let (mut sql, inbox) = (world.connect().await, Inbox::new("billing"));
+    Outbox::create_tables(&mut sql).await.unwrap();
+    create_saga_tables(&mut sql).await.unwrap();
+    let drop_key = |table: &str| format!("alter table {table} drop constraint {table}_pkey;");
+    let days = (0..40).map(|day| drop_key(&format!("unanimo_inbox_{day:02}")));
+    let saga = Saga::new("checkout").step(Step::new("pay", async |_: &mut Session, _: &mut u32| {
+        Ok(Progress::Done)
+    }));
+    let message = Message {
+        offset: Some(inbox.offsets(world.database.clone()).offset("orders/0", 5, 5)),
+        ..message(1, 1)
+    };
+    for restore in [
+        days.collect(),
+        drop_key("unanimo_inbox_offsets"),
+        drop_key("unanimo_sagas"),
+    ] {
+        sql.begin().await.unwrap();
+        sql.run(&restore).await.unwrap();
+        let handle = async {
+            inbox.once(&mut sql, &message).await?;
+            saga.begin(&mut sql, "1", &0).await
+        };
+        let error = error_chain(&*handle.await.expect_err(&restore));
+        assert!(error.contains("no unique or exclusion constraint"), "{error}");
+        sql.run("rollback").await.unwrap();
+    }
 }

@@ -83,6 +83,28 @@ async fn messages_of_a_restored_dump_are_sent_in_order() {
 }
 
 #[tokio::test]
+async fn a_large_restored_backlog_is_adopted_in_batches() {
+    let world = TestOutbox::postgres("restored_backlog").await;
+    world.commit("a1").await;
+    // The first message has the highest id, so it is in the last batch. The trigger stands for the statement timeout.
+    let restore = "update unanimo_outbox set written_by = '100000000000'; \
+         insert into unanimo_outbox (id, aggregatetype, aggregateid, type, payload, written_by) \
+         select gen_random_uuid(), 'orders', 'a', 'OrderPlaced', 'a2', '99999999999' from generate_series(1, 10001); \
+         create function limit_rows() returns trigger language plpgsql as \
+         'begin assert (select count(*) from changed) <= 10000; return null; end'; \
+         create trigger limit_rows after update on unanimo_outbox referencing new table as changed execute function limit_rows()";
+    let mut sql = world.connect().await;
+    sql.run(restore).await;
+    let broker = RefusingBroker::default();
+    let _relay = world.relay(&broker).await;
+    assert_eq!(broker.texts(2).await[..2], ["a1", "a2"]);
+    sql.run(
+        "do 'begin assert not exists (select from unanimo_outbox where written_by >= ''99999999999''); end'",
+    )
+    .await;
+}
+
+#[tokio::test]
 async fn a_running_relay_sends_the_messages_of_a_recreated_table() {
     let world = TestOutbox::postgres("recreated").await;
     let broker = RefusingBroker::default();

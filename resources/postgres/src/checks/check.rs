@@ -48,6 +48,17 @@ pub enum ServerError {
         /// The name of the table to replace with a plain one.
         table: &'static str,
     },
+    /// A table of the participant lacks its primary key, and would accept duplicates.
+    #[error(
+        "the table {table} has no primary key. If a dump is being restored, wait until that is complete. Otherwise add the key of this \
+         definition:\n{definition}"
+    )]
+    WithoutPrimaryKey {
+        /// The name of the table.
+        table: &'static str,
+        /// The SQL that creates the table.
+        definition: String,
+    },
     /// The role has no schema for the tables of this crate.
     #[error(
         "the database role {role} has no usable schema in its search_path ({search_path}). Create the schema, or run `grant usage on \
@@ -116,7 +127,8 @@ pub(crate) async fn check(
     }
     if value(9) == "on" {
         let remedy = format!(
-            "the server would refuse every change. Run `alter role {user} set default_transaction_read_only = off`"
+            "the server would refuse every change. If the database is demoted or being moved, connect to its successor. Otherwise run \
+             `alter role {user} set default_transaction_read_only = off`"
         );
         add("default_transaction_read_only", value(9), remedy);
     }
@@ -239,12 +251,19 @@ pub(crate) async fn create_unpartitioned(
 ) -> Result<(), ServerError> {
     create(connection, table, statement).await?;
     let query = format!(
-        "select 1 from pg_class where oid = to_regclass('{table}') \
-         and (relkind = 'p' or exists (select from pg_inherits where inhparent = pg_class.oid))"
+        "select relkind = 'p' or exists (select from pg_inherits where inhparent = pg_class.oid), \
+         exists (select from pg_index where indrelid = pg_class.oid and indisunique and indisvalid) \
+         from pg_class where oid = to_regclass('{table}')"
     );
-    match connection.rows(&query).await?.is_empty() {
-        true => Ok(()),
-        false => Err(ServerError::Partitioned { table }),
+    let rows = connection.rows(&query).await?;
+    match (column(rows.first(), 0), column(rows.first(), 1)) {
+        ("t", _) => Err(ServerError::Partitioned { table }),
+        // `pg_restore` adds the keys after the rows.
+        (_, "f") => Err(ServerError::WithoutPrimaryKey {
+            table,
+            definition: statement.to_owned(),
+        }),
+        _ => Ok(()),
     }
 }
 

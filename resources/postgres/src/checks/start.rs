@@ -136,7 +136,10 @@ impl StartCheck {
             .await
             .map_err(ResourceError::unavailable)?;
         created.map_err(|error| match error {
-            ServerError::Query(_) => ResourceError::unavailable(error),
+            // A restore in progress adds the key later.
+            ServerError::Query(_) | ServerError::WithoutPrimaryKey { .. } => {
+                ResourceError::unavailable(error)
+            }
             refused => ResourceError::failed(refused),
         })?;
         lease.release();

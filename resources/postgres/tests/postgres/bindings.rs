@@ -71,3 +71,18 @@ async fn the_binding_does_not_advance_on_a_server_that_lacks_a_commit() {
     assert!(error.to_string().contains("lacks 1 commits"), "{error}");
     assert_eq!(table.open().await.unwrap(), Some(row));
 }
+
+/// After `Failed` an unbound folder would start without the comparison.
+#[tokio::test]
+async fn bindings_without_their_primary_key_are_unavailable() {
+    let world = World::new("half_restored_bindings").await;
+    let table = world.start().await.binding_table().unwrap();
+    table.open().await.unwrap();
+    let restore = "alter table unanimo_bindings drop constraint unanimo_bindings_pkey";
+    world.client.batch_execute(restore).await.unwrap();
+    let opened = table.open().await;
+    assert!(
+        matches!(opened, Err(ResourceError::Unavailable { .. })),
+        "{opened:?}"
+    );
+}

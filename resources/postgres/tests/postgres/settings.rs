@@ -203,6 +203,23 @@ async fn every_connection_of_the_library_detects_a_dead_client() {
 }
 
 #[tokio::test]
+async fn a_table_of_the_library_without_its_primary_key_is_refused() {
+    let world = World::new("half_restored").await;
+    world
+        .client
+        .batch_execute("create table unanimo_marks (participant text)")
+        .await
+        .unwrap();
+    let error = connect_error(world.options()).await.to_string();
+    for expected in [
+        "unanimo_marks has no primary key",
+        "primary key (participant, transaction)",
+    ] {
+        assert!(error.contains(expected), "{error}");
+    }
+}
+
+#[tokio::test]
 async fn a_table_of_the_library_with_partitions_or_children_is_refused() {
     let world = World::new("partitioned_marks").await;
     for table in ["unanimo_marks", "unanimo_processes", "unanimo_promises"] {
