@@ -8,6 +8,7 @@ use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep_until, timeout_at};
 use tonic::{Code, Request, Status};
 use unanimo_core::mutants::{self, Mutant};
+use unanimo_proto::misdirection::is_misdirected;
 use unanimo_proto::transport::certificate_refused;
 use unanimo_proto::{ErrorReason, describe, is_tls_required, never_processed, not_sent};
 
@@ -71,10 +72,12 @@ impl Attempts {
                     let cancellation = CancellationGuard::new(&self.nodes, index, &connection);
                     let answered = attempt(Arc::clone(&connection), until).await;
                     std::mem::forget(cancellation);
-                    if let Err(error) = &answered
-                        && suggests_another_node(error, until)
-                    {
-                        self.nodes.reconnect_single_address(&connection);
+                    match &answered {
+                        Err(error) if is_misdirected(error) => node.replace(connection),
+                        Err(error) if suggests_another_node(error, until) => {
+                            self.nodes.reconnect_single_address(&connection)
+                        }
+                        Ok(_) | Err(_) => {}
                     }
                     answered
                 }
@@ -227,10 +230,10 @@ impl<'a> RetryState<'a> {
     }
 }
 
-/// Whether the error suggests that the node is cut off from its peers or belongs to another cluster. `until` is the attempt's deadline.
+/// Whether the error suggests that the node is cut off from its peers. `until` is the attempt's deadline.
 fn suggests_another_node(error: &Status, until: Instant) -> bool {
     match unanimo_proto::reason_of(error) {
-        Some(reason) => matches!(reason, ErrorReason::NoLeader | ErrorReason::WrongCluster),
+        Some(reason) => reason == ErrorReason::NoLeader,
         // tonic reports its own timeout as `CANCELLED`.
         None => error.code() == Code::DeadlineExceeded || Instant::now() >= until,
     }

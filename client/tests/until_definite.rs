@@ -1118,13 +1118,32 @@ async fn a_client_behind_a_load_balancer_leaves_a_node_of_another_cluster() {
     let (client, _) = balanced_client(&first, Some(&later), TIMEOUT).await;
     let (reason, _) = why_refused(submit(&client, TIMEOUT).await);
     assert_eq!(reason, ErrorReason::WrongCluster);
-    // The refusal is final, so only a later call can use the new connection.
-    let committed = async {
-        while submit(&client, TIMEOUT).await.1.is_err() {
+    submit_until_decided(&client).await;
+}
+
+/// Submits again after `WRONG_CLUSTER`. That refusal is final, so only a later call can use a new connection.
+async fn submit_until_decided(client: &Client) {
+    let decided = async {
+        while let (_, Err(error)) = submit(client, TIMEOUT).await {
+            assert!(error.to_string().contains("this is another one"), "{error}");
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     };
-    tokio::time::timeout(TIMEOUT, committed).await.unwrap();
+    tokio::time::timeout(TIMEOUT, decided).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_client_with_several_addresses_replaces_a_misdirected_connection() {
+    for error in [
+        refusal(ErrorReason::WrongCluster, "this is another one"),
+        Status::unimplemented("another service"),
+    ] {
+        let refusals = std::iter::repeat_with(|| Answer::Fail(error.clone())).take(MANY);
+        let (_foreign, first) = ScriptedCoordinator::start(refusals).await;
+        let (_leader, later) = ScriptedCoordinator::start([Answer::Decide(Decision::Commit)]).await;
+        let (stale, _) = load_balancer::start(&first, Some(&later)).await;
+        submit_until_decided(&client(&[&stale, &first])).await;
+    }
 }
 
 #[tokio::test]

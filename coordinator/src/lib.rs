@@ -19,7 +19,6 @@ mod config;
 mod driver;
 mod ids;
 mod metrics;
-mod misdirection;
 #[doc(hidden)]
 pub mod mutants;
 mod node;

@@ -12,6 +12,7 @@ use tonic::transport::Channel;
 use tonic::{Request, Status};
 use unanimo_core::{BranchInput, ClusterId, ParticipantId, TransactionId, Vote};
 use unanimo_proto::identity::{IdentityHeader, add_cluster_identity};
+use unanimo_proto::misdirection::{ConnectionAge, is_misdirected};
 use unanimo_proto::transport::{Clock, Connector, MAX_MESSAGE_BYTES};
 use unanimo_proto::v1::GetBranchRequest;
 use unanimo_proto::v1::branch_status::State;
@@ -54,7 +55,7 @@ pub(crate) struct Peers {
     participant: ParticipantId,
     connector: Arc<dyn Connector>,
     clock: Arc<dyn Clock>,
-    channels: Mutex<HashMap<String, Channel>>,
+    channels: Mutex<HashMap<String, (Channel, ConnectionAge)>>,
     list: Mutex<PeerList>,
     failures: FailureLog,
 }
@@ -115,7 +116,7 @@ impl Peers {
                     watermark: None,
                 };
                 let voted = self
-                    .evict_if_cancelled(
+                    .watch_channel(
                         address,
                         client.prepare(self.request(message.to_wire(&self.cluster))),
                     )
@@ -130,7 +131,7 @@ impl Peers {
                     watermark: None,
                 };
                 let aborted = self
-                    .evict_if_cancelled(
+                    .watch_channel(
                         address,
                         client.abort(self.request(message.to_wire(&self.cluster))),
                     )
@@ -217,7 +218,7 @@ impl Peers {
         });
         let reply = timeout(
             QUERY_TIMEOUT,
-            self.evict_if_cancelled(address, client.get_branch(request)),
+            self.watch_channel(address, client.get_branch(request)),
         )
         .await;
         let reply = reply.map_err(|_| Status::deadline_exceeded("the query timed out"))??;
@@ -233,16 +234,25 @@ impl Peers {
         request
     }
 
-    async fn evict_if_cancelled<T>(&self, address: &str, call: impl Future<Output = T>) -> T {
+    /// Awaits a call, and evicts its channel if the call is cancelled or misdirected.
+    async fn watch_channel<T>(
+        &self,
+        address: &str,
+        call: impl Future<Output = Result<T, Status>>,
+    ) -> Result<T, Status> {
         let guard = EvictionGuard { peers: self, address };
         let reply = call.await;
         std::mem::forget(guard);
+        if reply.as_ref().is_err_and(is_misdirected) {
+            self.channels()
+                .retain(|known, (_, age)| known != address || !age.allows_reconnect());
+        }
         reply
     }
 
     fn channel(&self, address: &str) -> Option<Channel> {
         let mut channels = self.channels();
-        if let Some(channel) = channels.get(address) {
+        if let Some((channel, _)) = channels.get(address) {
             return Some(channel.clone());
         }
         let channel = self
@@ -252,7 +262,7 @@ impl Peers {
         if channels.len() >= MAX_CHANNELS {
             channels.clear();
         }
-        channels.insert(address.to_owned(), channel.clone());
+        channels.insert(address.to_owned(), (channel.clone(), ConnectionAge::start()));
         Some(channel)
     }
 
@@ -260,7 +270,7 @@ impl Peers {
         self.list.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn channels(&self) -> MutexGuard<'_, HashMap<String, Channel>> {
+    fn channels(&self) -> MutexGuard<'_, HashMap<String, (Channel, ConnectionAge)>> {
         self.channels.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

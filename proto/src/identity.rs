@@ -150,7 +150,8 @@ pub fn check_identity(settings: Option<Settings>, metadata: &MetadataMap) -> Res
         return Err(refusal(
             ErrorReason::WrongCluster,
             format!(
-                "the participant belongs to the cluster with identity {known}, and this one has {ours}: {cause}, run \
+                "the participant belongs to the cluster with identity {known}, and this one has {ours}. Check the coordinators' \
+                 addresses and their DNS records. If they lead to the right cluster, {cause}, run \
                  `unanimo accept-participants --identity {known}` and start the participant again: \
                  docs/operations/runbook.md, \"All data folders empty\", describes what that loses"
             ),

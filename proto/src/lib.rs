@@ -8,6 +8,8 @@
 pub mod certificate;
 pub mod exchange;
 pub mod identity;
+#[doc(hidden)]
+pub mod misdirection;
 pub mod storage;
 pub mod transport;
 

@@ -8,6 +8,7 @@ use tonic::metadata::MetadataValue;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 use unanimo_proto::identity::add_cluster_identity;
+use unanimo_proto::misdirection::{ConnectionAge, is_misdirected};
 use unanimo_proto::transport::{Connector, Deadline, MAX_MESSAGE_BYTES};
 use unanimo_proto::v1::coordinator_client::CoordinatorClient;
 use unanimo_proto::{forward_version, never_processed};
@@ -17,7 +18,6 @@ use super::GrpcResult;
 use super::access::set_caller;
 use super::origin::{FORWARDED, ORIGIN};
 use super::status::no_leader;
-use crate::misdirection::{ConnectionAge, is_misdirected};
 use crate::raft::{Leader, NodeId, Replica};
 
 /// Tolerance when checking whether a deadline has expired, because gRPC rounds timeouts on the wire.

@@ -151,6 +151,15 @@ async fn a_follower_does_not_forward_to_another_cluster_of_the_same_name() {
     assert_eq!(foreign.status(0).await.participants, []);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_follower_stops_forwarding_to_a_service_that_is_no_node() {
+    let mut cluster = TestCluster::start(3).await;
+    let follower = (cluster.leader().await + 1) % 3;
+    let address = format!("127.0.0.1:{}", free_port());
+    let _other = TestParticipant::start_at("other", &address).await;
+    register_despite_a_stale_name(&mut cluster, follower, address).await;
+}
+
 /// Registers a participant at the follower, whose first connection for forwarded calls leads to `wrong`.
 async fn register_despite_a_stale_name(cluster: &mut TestCluster, follower: usize, wrong: String) {
     let names = Arc::new(StaleNames::default());

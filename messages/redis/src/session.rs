@@ -14,7 +14,8 @@ use unanimo_messages::broker::{Failure, Session, Transport, connect, is_local, p
 
 use crate::RedisOptions;
 
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// Includes the DNS lookup, which takes five seconds if the first name server is dead.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Maximum duration of a blocking read.
 pub(crate) const BLOCK: Duration = Duration::from_secs(1);

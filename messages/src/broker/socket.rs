@@ -1,13 +1,19 @@
 //! Sockets for broker client libraries that can run on a connection opened by the caller.
 
 use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
+use tokio::net::{TcpStream, lookup_host};
+use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
+
+/// Timeout of the TCP handshake at each address but the last. Otherwise an address that drops packets would use up the caller's deadline.
+const ADDRESS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The transport of a connection, plain or encrypted.
 pub trait Transport: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -24,7 +30,7 @@ pub async fn connect(
     port: u16,
     tls: Option<Arc<ClientConfig>>,
 ) -> io::Result<Box<dyn Transport>> {
-    let stream = TcpStream::connect((host, port)).await?;
+    let stream = connect_tcp(lookup_host((host, port)).await?.collect()).await?;
     stream.set_nodelay(true)?;
     let Some(tls) = tls else {
         return Ok(Box::new(stream));
@@ -32,4 +38,44 @@ pub async fn connect(
     let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
     let stream = TlsConnector::from(tls).connect(name, stream).await?;
     Ok(Box::new(stream))
+}
+
+async fn connect_tcp(mut addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
+    let last = addresses.pop();
+    for address in addresses {
+        if let Ok(Ok(stream)) = timeout(ADDRESS_TIMEOUT, TcpStream::connect(address)).await {
+            return Ok(stream);
+        }
+    }
+    TcpStream::connect(last.as_slice()).await
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use tokio::net::{TcpListener, TcpSocket};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn an_address_that_drops_packets_is_skipped() {
+        let socket = TcpSocket::new_v4().unwrap();
+        socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+        let listeners = [
+            socket.listen(0).unwrap(),
+            TcpListener::bind("127.0.0.1:0").await.unwrap(),
+        ];
+        let [silent, open] = listeners
+            .each_ref()
+            .map(|listener| listener.local_addr().unwrap());
+        // Connections fill the first listener's backlog, after which the kernel drops its packets.
+        let mut queued = Vec::new();
+        while queued
+            .last()
+            .is_none_or(|stream: &TcpStream| stream.peer_addr().unwrap() != open)
+        {
+            let connected = timeout(Duration::from_secs(30), connect_tcp(vec![silent, open])).await;
+            queued.push(connected.unwrap().unwrap());
+        }
+    }
 }

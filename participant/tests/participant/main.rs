@@ -14,6 +14,8 @@ mod idle_client;
 mod inquiry;
 mod interactive;
 mod join;
+#[path = "../../../coordinator/tests/coordinator/load_balancer.rs"]
+mod load_balancer;
 mod messages;
 mod metrics;
 mod recovery;

@@ -328,11 +328,17 @@ async fn start_with(mut options: ParticipantOptions, journal: Journal) -> (Parti
 
 /// Starts a server for `holder`, and makes the journal's lookups name its address as the holder of the transaction.
 async fn serve_holder(holder: &Participant, journal: &Journal, held: TransactionId) {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let by = Some(listener.local_addr().unwrap().to_string());
-    let serving = holder.clone();
-    tokio::spawn(async move { serving.serve(listener, std::future::pending()).await });
+    let by = Some(serve(holder).await);
     journal.promises.lock().unwrap().insert(held, Lookup::Held { by });
+}
+
+/// Serves a participant at a new address, and returns the address.
+async fn serve(participant: &Participant) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    let serving = participant.clone();
+    tokio::spawn(async move { serving.serve(listener, std::future::pending()).await });
+    address
 }
 
 /// Makes the next heartbeat hang until the returned sender is dropped.

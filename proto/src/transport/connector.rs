@@ -2,10 +2,17 @@
 
 use std::sync::Arc;
 
-use tonic::transport::Channel;
+use http::Uri;
+use hyper_util::client::legacy::connect::HttpConnector;
+use hyper_util::client::legacy::connect::dns::Name;
+use hyper_util::rt::TokioIo;
+use tokio::net::TcpStream;
+use tonic::ConnectError;
+use tonic::transport::{Channel, Endpoint};
+use tower::{BoxError, ServiceExt as _, service_fn};
 use unanimo_core::ParticipantId;
 
-use super::{BadAddress, Keepalive};
+use super::{BadAddress, Keepalive, resolve_host};
 
 /// Creates channels to addresses. Injected, so that the same code runs on real sockets and in a simulated network.
 pub trait Connector: Send + Sync + 'static {
@@ -54,7 +61,7 @@ impl TcpConnector {
 
 impl Connector for TcpConnector {
     fn channel(&self, address: &str) -> Result<Channel, BadAddress> {
-        Ok(self.keepalive.endpoint(address)?.connect_lazy())
+        self.keepalive.endpoint(address).map(plain_channel)
     }
 
     fn participant_channel(
@@ -62,10 +69,32 @@ impl Connector for TcpConnector {
         _participant: &ParticipantId,
         address: &str,
     ) -> Result<Channel, BadAddress> {
-        Ok(self.keepalive.participant_endpoint(address)?.connect_lazy())
+        self.keepalive.participant_endpoint(address).map(plain_channel)
     }
 
     fn to_shared(&self) -> Option<Arc<dyn Connector>> {
         Some(Arc::new(*self))
     }
+}
+
+fn plain_channel(endpoint: Endpoint) -> Channel {
+    let target = endpoint.clone();
+    let connect = move |_: Uri| {
+        let target = target.clone();
+        async move { connect_tcp(&target).await.map(TokioIo::new).map_err(ConnectError) }
+    };
+    Channel::new(service_fn(connect), endpoint)
+}
+
+/// Connects with the endpoint's TCP settings, as tonic does, but with [`resolve_host`].
+pub(super) async fn connect_tcp(endpoint: &Endpoint) -> Result<TcpStream, BoxError> {
+    let resolve = |host: Name| async move { resolve_host(host.as_str()).await.map(Vec::into_iter) };
+    let mut tcp = HttpConnector::new_with_resolver(service_fn(resolve));
+    tcp.enforce_http(false);
+    tcp.set_nodelay(endpoint.get_tcp_nodelay());
+    tcp.set_keepalive(endpoint.get_tcp_keepalive());
+    tcp.set_keepalive_interval(endpoint.get_tcp_keepalive_interval());
+    tcp.set_keepalive_retries(endpoint.get_tcp_keepalive_retries());
+    tcp.set_connect_timeout(endpoint.get_connect_timeout());
+    Ok(tcp.oneshot(endpoint.uri().clone()).await?.into_inner())
 }

@@ -20,6 +20,8 @@ pub struct Sqlx {
 impl Driver for Sqlx {
     type Connection = PgConnection;
 
+    const ACCEPTS_HOSTADDR: bool = !VERIFIES_HOSTADDR;
+
     fn new(trust: Option<&Trust>) -> Result<Self, TlsError> {
         let trust = trust.cloned();
         Ok(Self { trust })

@@ -55,10 +55,9 @@ impl Connector {
         }
         let tls = self.driver.tls().await?;
         let tls = tls.as_ref();
-        connect_to_any(
-            &config,
-            |host| async move { Replication::connect(&host, tls).await },
-        )
+        connect_to_any(&config, true, |host| async move {
+            Replication::connect(&host, tls).await
+        })
         .await
     }
 

@@ -10,6 +10,7 @@ use unanimo_core::coordinator::{OtherGeneration, other_generation};
 use unanimo_core::table::{Addresses, Settings, Witness};
 use unanimo_core::{ClusterId, Decision, Members, ParticipantId, TransactionId, TransactionInput, Vote};
 use unanimo_proto::identity::{Caller, IdentityHeader};
+use unanimo_proto::misdirection::is_misdirected;
 use unanimo_proto::transport::Connector;
 use unanimo_proto::{
     ErrorReason, MalformedMessage, ParticipantAnswer, ParticipantCall, ParticipantMessage, ParticipantReply,
@@ -404,7 +405,7 @@ impl Participants {
             return error;
         };
         let Addresses::Shared(addresses) = &registration.addresses else {
-            if failover::has_reached_other_service(&error) {
+            if is_misdirected(&error) {
                 self.replace_misdirected(participant, connection);
             }
             return error;

@@ -12,6 +12,7 @@ use tonic::transport::Channel;
 use tonic::{Extensions, Request, Response, Status};
 use unanimo_proto::exchange::{Listener, Participants, PendingCall, SendTiming, StreamClient};
 use unanimo_proto::identity::IdentityHeader;
+use unanimo_proto::misdirection::ConnectionAge;
 use unanimo_proto::transport::MAX_MESSAGE_BYTES;
 use unanimo_proto::v1::{self, participant_client::ParticipantClient};
 use unanimo_proto::{
@@ -22,7 +23,6 @@ use super::failing_address::{FailingAddress, can_fail_over};
 use super::health::ParticipantHealth;
 use super::liveness::{Liveness, OpenCall, connection_is_dead};
 use crate::metrics::Reply;
-use crate::misdirection::ConnectionAge;
 
 /// Timeout of one call. It does not limit how long a resource manager may take to vote, because the retried call waits for the same vote.
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);

@@ -11,11 +11,11 @@ use std::sync::Arc;
 use tonic::{Code, Status, TimeoutExpired};
 use unanimo_core::table::Addresses;
 use unanimo_core::{TransactionId, causes};
+use unanimo_proto::misdirection::is_misdirected;
 use unanimo_proto::{ErrorReason, reason_of};
 
 use super::connection::ParticipantConnection;
 use super::health::Failure;
-use crate::misdirection::is_misdirected;
 
 /// The address for the calls of a transaction; none if the participant was removed.
 pub(super) fn choose<'a>(
@@ -67,16 +67,8 @@ pub(super) fn is_out_of_service(error: &Status) -> bool {
                 | ErrorReason::WrongTarget
                 | ErrorReason::WrongCluster
         ),
-        None => {
-            has_reached_other_service(error)
-                || (!is_timeout(error) && Failure::of(error) == Failure::Unavailable)
-        }
+        None => is_misdirected(error) || (!is_timeout(error) && Failure::of(error) == Failure::Unavailable),
     }
-}
-
-/// Whether another participant has taken over the address, or a gRPC service that is no participant.
-pub(super) fn has_reached_other_service(error: &Status) -> bool {
-    is_misdirected(error) || error.code() == Code::Unimplemented
 }
 
 /// tonic reports the timeout of a unary call as `CANCELLED`, so only the cause identifies it.

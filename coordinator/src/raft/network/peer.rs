@@ -13,11 +13,11 @@ use tonic::transport::Channel;
 use tonic::{Code, Status};
 use unanimo_core::with_causes;
 use unanimo_proto::internal::raft_client::RaftClient;
+use unanimo_proto::misdirection::{ConnectionAge, is_misdirected};
 use unanimo_proto::transport::MAX_MESSAGE_BYTES;
 
 use super::connection_pool::{Connection, ConnectionState};
 use super::outbound::Network;
-use crate::misdirection::{ConnectionAge, is_misdirected};
 use crate::raft::adapter::convert::MalformedRaftMessage;
 use crate::raft::adapter::type_config::TypeConfig;
 use crate::raft::types::NodeId;

@@ -8,8 +8,9 @@ use unanimo_core::Vote;
 use unanimo_participant::Participant;
 use unanimo_participant::shared_journal::Lookup;
 
-use super::{Journal, options, serve_holder, start};
+use super::{Journal, options, serve, serve_holder, start};
 use crate::join::{join, vote};
+use crate::load_balancer;
 use crate::support::{FakeCoordinator, Peer, World, eventually, transaction};
 
 #[tokio::test]
@@ -134,6 +135,31 @@ async fn a_connection_to_a_silent_holder_is_replaced() {
         () = prepare => panic!("all calls used the first connection"),
         _ = accept_twice => {}
     }
+}
+
+#[tokio::test]
+async fn a_connection_that_reaches_another_service_than_the_holder_is_replaced() {
+    let (world, journal) = (World::new(), Journal::new());
+    let (holder, _) = start(&world.coordinator, journal.clone()).await;
+    let mut options = options(&world.coordinator);
+    options.acknowledge_within = Duration::from_secs(30);
+    let peer = Peer::new(
+        &Participant::start(options.clone(), journal.clone())
+            .await
+            .unwrap(),
+    );
+    let aborted = transaction(2);
+    join(&world, &holder, aborted, "x").await.unwrap();
+    options.name = "other".parse().unwrap();
+    let other = Participant::open(options, Journal::new()).await.unwrap();
+    let (stale, _) = load_balancer::start(&serve(&other).await, Some(&serve(&holder).await)).await;
+    journal
+        .promises
+        .lock()
+        .unwrap()
+        .insert(aborted, Lookup::Held { by: Some(stale) });
+    peer.abort(aborted).await.unwrap();
+    assert_eq!(holder.statistics().in_flight, 0);
 }
 
 /// A new leader requests a vote that another process has already given.

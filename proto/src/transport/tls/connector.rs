@@ -5,13 +5,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use http::Uri;
-use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioIo;
-use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tonic::ConnectError;
 use tonic::transport::{Channel, Endpoint};
-use tower::ServiceExt as _;
 use unanimo_core::ParticipantId;
 use unanimo_core::access::Server;
 
@@ -19,6 +16,7 @@ use super::credentials::Credentials;
 use super::handshake::{HandshakeError, connect};
 use super::socket::Socket;
 use super::tls_servers::TlsServers;
+use crate::transport::connector::connect_tcp;
 use crate::transport::{BadAddress, Connector, Keepalive};
 
 /// Handshake timeout, equal to the time in which keep-alive detects a dead connection. Without it a call to a suspended server would hang,
@@ -64,20 +62,24 @@ impl TlsConnector {
     }
 
     fn channel_to(&self, endpoint: Endpoint, expected: Server) -> Channel {
-        let (this, tcp, expected) = (self.clone(), tcp_connector(&endpoint), Arc::new(expected));
-        let connect = move |uri: Uri| {
-            let (this, tcp, expected) = (this.clone(), tcp.clone(), Arc::clone(&expected));
+        let (this, target) = (self.clone(), Arc::new((endpoint.clone(), expected)));
+        let connect = move |_: Uri| {
+            let (this, target) = (this.clone(), Arc::clone(&target));
             async move {
-                let connected = this.connect(&tcp, &uri, &expected).await;
+                let (endpoint, expected) = &*target;
+                let connected = this.connect(endpoint, expected).await;
                 connected.map(TokioIo::new).map_err(ConnectError)
             }
         };
         Channel::new(tower::service_fn(connect), endpoint)
     }
 
-    async fn connect(&self, tcp: &HttpConnector, uri: &Uri, expected: &Server) -> Result<Socket, BoxError> {
-        let address = uri.authority().map_or("", |authority| authority.as_str());
-        let stream = connect_tcp(tcp, uri).await?;
+    async fn connect(&self, endpoint: &Endpoint, expected: &Server) -> Result<Socket, BoxError> {
+        let address = endpoint
+            .uri()
+            .authority()
+            .map_or("", |authority| authority.as_str());
+        let stream = connect_tcp(endpoint).await?;
         let secured = timeout(HANDSHAKE_TIMEOUT, connect(stream, &self.credentials, expected)).await;
         match secured {
             Ok(Ok(socket)) => {
@@ -93,7 +95,7 @@ impl TlsConnector {
                     address,
                     "connected in plain text, because the server does not support TLS"
                 );
-                Ok(Socket::Plain(connect_tcp(tcp, uri).await?))
+                Ok(Socket::Plain(connect_tcp(endpoint).await?))
             }
             Ok(Err(error)) => Err(error.into()),
             Err(_) => {
@@ -138,21 +140,4 @@ impl Connector for TlsConnector {
     fn to_shared(&self) -> Option<Arc<dyn Connector>> {
         Some(Arc::new(self.clone()))
     }
-}
-
-/// The TCP settings that tonic uses for an endpoint without a connector of its own.
-fn tcp_connector(endpoint: &Endpoint) -> HttpConnector {
-    let mut tcp = HttpConnector::new();
-    tcp.enforce_http(false);
-    tcp.set_nodelay(endpoint.get_tcp_nodelay());
-    tcp.set_keepalive(endpoint.get_tcp_keepalive());
-    tcp.set_keepalive_interval(endpoint.get_tcp_keepalive_interval());
-    tcp.set_keepalive_retries(endpoint.get_tcp_keepalive_retries());
-    tcp.set_connect_timeout(endpoint.get_connect_timeout());
-    tcp
-}
-
-async fn connect_tcp(tcp: &HttpConnector, uri: &Uri) -> Result<TcpStream, BoxError> {
-    let stream = tcp.clone().oneshot(uri.clone()).await?;
-    Ok(stream.into_inner())
 }

@@ -1,6 +1,7 @@
 //! Connections to the server.
 
 use std::io;
+use std::net::IpAddr;
 use std::panic::AssertUnwindSafe;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -11,7 +12,7 @@ use mysql_async::{Conn, Opts, OptsBuilder, SslOpts};
 use thiserror::Error;
 use tokio::time::timeout;
 use unanimo_core::{error_chain, normalize_pem, trim_secret};
-use unanimo_participant::database::{TrustCache, panic_text};
+use unanimo_participant::database::{HostAddresses, TrustCache, panic_text};
 
 use super::tls::with_system_roots;
 use crate::names::{LOCKS, Names};
@@ -113,14 +114,20 @@ impl Target {
         if let Some(cache) = &self.system_trust {
             opts = opts.ssl_opts(Some(cache.get(with_system_roots).await));
         }
-        let connecting = async {
-            let mut connection = open(opts).await?;
-            connection.query_drop(DEFAULTS).await?;
-            Ok(connection)
-        };
-        timeout(TIMEOUT, connecting)
+        if self.opts.socket().is_some() {
+            return log_in(opts).await;
+        }
+        let addresses = HostAddresses::resolve(self.opts.ip_or_hostname())
             .await
-            .map_err(|_| ConnectionError::TimedOut)?
+            .map_err(mysql_async::Error::from)?;
+        let log_in_at = |address: Option<IpAddr>| {
+            log_in(opts.clone().resolved_ips(address.map(|address| [address]))).map(|login| match login {
+                // A server's refusal ends the attempts, because the next address may be another server, which lacks this one's locks.
+                Ok(_) | Err(ConnectionError::Server(mysql_async::Error::Server(_))) => Ok(login),
+                Err(error) => Err(error),
+            })
+        };
+        addresses.connect(log_in_at).await?
     }
 
     /// Opens a connection, and runs the statement that sets its session's variables.
@@ -144,6 +151,18 @@ impl Target {
         }
         Err(ConnectionError::TooMany)
     }
+}
+
+/// Opens a connection with the [`DEFAULTS`], within [`TIMEOUT`].
+async fn log_in(opts: OptsBuilder) -> Result<Conn, ConnectionError> {
+    let connecting = async {
+        let mut connection = open(opts).await?;
+        connection.query_drop(DEFAULTS).await?;
+        Ok(connection)
+    };
+    timeout(TIMEOUT, connecting)
+        .await
+        .map_err(|_| ConnectionError::TimedOut)?
 }
 
 /// Opens a connection. The driver panics if the account needs an authentication plugin that is not compiled in, and offers no way to check

@@ -22,6 +22,10 @@ pub trait Driver: Sized + Send + Sync + 'static {
     /// the server has such standbys, the library confirms each commit with a second one on a connection of its own.
     const DETECTS_CANCELLED_WAITS: bool = false;
 
+    /// Whether [`connect`](Self::connect) dials `hostaddr`, and uses `host` for TLS. If so, the library resolves host names, so that
+    /// neither a slow name server nor an unreachable first address prevents logins.
+    const ACCEPTS_HOSTADDR: bool = false;
+
     /// Creates a driver that verifies server certificates according to `trust`. Without `trust`, connections are not encrypted.
     ///
     /// # Errors

@@ -163,6 +163,7 @@ impl Driver for TokioPostgres {
     type Connection = Sql;
 
     const DETECTS_CANCELLED_WAITS: bool = true;
+    const ACCEPTS_HOSTADDR: bool = true;
 
     fn new(trust: Option<&Trust>) -> Result<Self, TlsError> {
         let tls = trust.map(Tls::new).transpose()?;

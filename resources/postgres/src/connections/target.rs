@@ -8,9 +8,10 @@ use std::time::Duration;
 use thiserror::Error;
 use tokio::time::timeout;
 use tokio_postgres::Config;
-use tokio_postgres::config::TargetSessionAttrs;
+use tokio_postgres::config::{Host, LoadBalanceHosts, TargetSessionAttrs};
 use tokio_postgres::error::SqlState;
 use unanimo_core::{error_chain, trim_secret};
+use unanimo_participant::database::HostAddresses;
 
 use super::driver::{BoxError, Cause, Driver};
 use super::hosts::{count_hosts, first_success, host_name, split_hosts};
@@ -21,9 +22,9 @@ use crate::names::identifier;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const UNACKNOWLEDGED_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The overall timeout for each host, in multiples of `connect_timeout`. `tokio-postgres` applies `connect_timeout` to each address of a
-/// host, but not to the login, so a frozen server would block the login forever.
-const TIMEOUTS_PER_HOST: u32 = 4;
+/// The overall timeout of a login, in multiples of `connect_timeout`. `tokio-postgres` applies `connect_timeout` only to the TCP handshake,
+/// so a frozen server would block the login forever.
+const TIMEOUTS_PER_LOGIN: u32 = 4;
 
 /// With `target_session_attrs=read-write`, the time after which the next host is tried in parallel. Without that setting the delay is
 /// `connect_timeout`, because a standby could otherwise win against a slow primary.
@@ -245,7 +246,7 @@ impl Target {
 
     async fn open<D: Driver>(&self, driver: &D, config: &Config) -> Result<D::Connection, ConnectionError> {
         let config = self.with_password(config).await?;
-        connect_to_any(&config, |host| async move {
+        connect_to_any(&config, D::ACCEPTS_HOSTADDR, |host| async move {
             driver.connect(&host, self.is_pooled).await
         })
         .await
@@ -270,19 +271,23 @@ impl Target {
     }
 }
 
-/// Connects to the first host of the connection string that accepts the login. `connect` receives the settings for one host.
+/// Connects to the first host of the connection string that accepts the login. `connect` receives the settings for one host, and
+/// with [`accepts_hostaddr`](Driver::ACCEPTS_HOSTADDR) for one of its addresses.
 pub(crate) async fn connect_to_any<C, F: Future<Output = Result<C, BoxError>>>(
     config: &Config,
+    accepts_hostaddr: bool,
     connect: impl Fn(Config) -> F,
 ) -> Result<C, ConnectionError> {
-    let within = connect_timeout(config).saturating_mul(TIMEOUTS_PER_HOST);
     let hosts = split_hosts(config);
     if let [host] = &hosts[..] {
-        return log_in(within, connect(host.clone())).await;
+        return connect_to_host(host.clone(), accepts_hostaddr, &connect).await;
     }
     let mut attempts = Vec::new();
     for host in hosts {
-        let (name, login) = (host_name(&host), log_in(within, connect(host)));
+        let (name, login) = (
+            host_name(&host),
+            connect_to_host(host, accepts_hostaddr, &connect),
+        );
         attempts.push(async move { login.await.map_err(|error| format!("{name}: {error}")) });
     }
     let delay = match config.get_target_session_attrs() {
@@ -294,7 +299,32 @@ pub(crate) async fn connect_to_any<C, F: Future<Output = Result<C, BoxError>>>(
     connected.map_err(|errors| BoxError::from(errors.join("; ")).into())
 }
 
-/// Runs the login at one host with a timeout, and classifies its error.
+async fn connect_to_host<C, F: Future<Output = Result<C, BoxError>>>(
+    host: Config,
+    accepts_hostaddr: bool,
+    connect: &impl Fn(Config) -> F,
+) -> Result<C, ConnectionError> {
+    let within = connect_timeout(&host).saturating_mul(TIMEOUTS_PER_LOGIN);
+    let mut addresses = match (host.get_hosts(), host.get_hostaddrs()) {
+        ([Host::Tcp(name)], []) if accepts_hostaddr => {
+            HostAddresses::resolve(name).await.map_err(BoxError::from)?
+        }
+        _ => return log_in(within, connect(host)).await,
+    };
+    if host.get_load_balance_hosts() == LoadBalanceHosts::Random {
+        addresses.shuffle();
+    }
+    let log_in_at = |address| {
+        let mut host = host.clone();
+        if let Some(address) = address {
+            host.hostaddr(address);
+        }
+        log_in(within, connect(host))
+    };
+    addresses.connect(log_in_at).await
+}
+
+/// Runs a login with a timeout, and classifies its error.
 async fn log_in<C>(
     within: Duration,
     login: impl Future<Output = Result<C, BoxError>>,
@@ -377,6 +407,26 @@ mod tests {
         let (target, driver) = (Target::new(config, None, None), TokioPostgres::new(None).unwrap());
         let connected = tokio::time::timeout(Duration::from_secs(30), target.connect(&driver)).await;
         assert!(connected.unwrap().is_err());
+    }
+
+    #[tokio::test]
+    async fn a_driver_that_accepts_hostaddr_gets_the_name_and_one_address() {
+        for (text, accepts_hostaddr, expected) in [
+            ("host=localhost", true, 1),
+            ("host=localhost", false, 0),
+            ("host=localhost hostaddr=127.0.0.2", true, 1),
+            ("host=/run", true, 0),
+        ] {
+            let config: Config = text.parse().unwrap();
+            let given = connect_to_any(&config, accepts_hostaddr, async |host| Ok(host))
+                .await
+                .unwrap();
+            assert_eq!(
+                (given.get_hosts(), given.get_hostaddrs().len()),
+                (config.get_hosts(), expected),
+                "{text}"
+            );
+        }
     }
 
     #[test]
