@@ -137,7 +137,10 @@ mod tests {
             headers.remove(name);
             match read(&headers) {
                 Ok(_) => assert!(!is_required, "{name}"),
-                Err(error) => assert_eq!(error, format!("the header {name} is missing")),
+                Err(error) => assert_eq!(
+                    (is_required, error),
+                    (true, format!("the header {name} is missing"))
+                ),
             }
         }
         let mut headers = all.clone();

@@ -27,9 +27,9 @@ pub(super) struct FakeClock {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) enum ClockError {
+pub(super) enum ClockSkew {
     /// An offset in milliseconds.
-    By(i64),
+    Offset(i64),
     /// A speed factor, from the start of the process.
     Rate(f64),
 }
@@ -54,7 +54,7 @@ impl FakeClock {
             file,
             processes: Vec::new(),
         };
-        clock.set(ClockError::By(0))?;
+        clock.set(ClockSkew::Offset(0))?;
         Ok(clock)
     }
 
@@ -81,7 +81,7 @@ impl FakeClock {
     }
 
     /// Replaces the clock's current offset or rate.
-    pub(super) fn set(&self, wrong: ClockError) -> io::Result<()> {
+    pub(super) fn set(&self, wrong: ClockSkew) -> io::Result<()> {
         let next = self.file.with_extension("next");
         fs::write(&next, wrong.text())?;
         // Replaced by an atomic rename, so that no process reads a partial file.
@@ -89,10 +89,10 @@ impl FakeClock {
     }
 }
 
-impl ClockError {
+impl ClockSkew {
     fn text(self) -> String {
         match self {
-            Self::By(ms) => format!("{}.{:03}\n", Seconds(ms), ms.unsigned_abs() % 1000),
+            Self::Offset(ms) => format!("{}.{:03}\n", Seconds(ms), ms.unsigned_abs() % 1000),
             Self::Rate(rate) => format!("+0 x{rate:.3}\n"),
         }
     }
@@ -125,10 +125,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn errors_are_written_in_the_librarys_syntax() {
-        assert_eq!(ClockError::By(0).text(), "+0.000\n");
-        assert_eq!(ClockError::By(61_250).text(), "+61.250\n");
-        assert_eq!(ClockError::By(-250).text(), "-0.250\n");
-        assert_eq!(ClockError::Rate(1.5).text(), "+0 x1.500\n");
+    fn skews_are_written_in_the_librarys_syntax() {
+        assert_eq!(ClockSkew::Offset(0).text(), "+0.000\n");
+        assert_eq!(ClockSkew::Offset(61_250).text(), "+61.250\n");
+        assert_eq!(ClockSkew::Offset(-250).text(), "-0.250\n");
+        assert_eq!(ClockSkew::Rate(1.5).text(), "+0 x1.500\n");
     }
 }

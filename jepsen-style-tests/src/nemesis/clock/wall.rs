@@ -10,7 +10,7 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use tokio::task::JoinHandle;
 
-use super::fake_clock::{ClockError, FakeClock, unavailable};
+use super::fake_clock::{ClockSkew, FakeClock, unavailable};
 use crate::cluster::{Cluster, Member};
 use crate::nemesis::target::Target;
 use crate::nemesis::{Fault, FaultEffect, HEALTHY_TIMEOUT, NemesisError};
@@ -164,7 +164,7 @@ impl ClockFault {
         Ok(match self {
             Self::Jump => {
                 let ms = jump(random);
-                clock.set(ClockError::By(ms)).map_err(unusable)?;
+                clock.set(ClockSkew::Offset(ms)).map_err(unusable)?;
                 let what = format!("its clock jumps by {:+.3} s", ms as f64 / 1000.0);
                 (
                     what,
@@ -189,7 +189,7 @@ impl ClockFault {
                     true => random.random_range(1.1..3.0),
                     false => random.random_range(0.2..0.9),
                 };
-                clock.set(ClockError::Rate(rate)).map_err(unusable)?;
+                clock.set(ClockSkew::Rate(rate)).map_err(unusable)?;
                 // The rate is off by at least a tenth, so even the shortest fault (1.5 s) accumulates more than this offset.
                 let wrong_by_ms = if rate > 1.0 { 100 } else { -100 };
                 (
@@ -233,7 +233,7 @@ fn is_right(ahead: &RangeInclusive<i64>, wrong_by_ms: i64) -> bool {
 /// Alternates the clock between the offset `ms` and the right time, until the future is dropped.
 async fn strobe(clock: FakeClock, ms: i64, every: Duration) {
     loop {
-        for wrong in [ClockError::By(ms), ClockError::By(0)] {
+        for wrong in [ClockSkew::Offset(ms), ClockSkew::Offset(0)] {
             if let Err(error) = clock.set(wrong) {
                 // The fault then has no visible effect, and counts as not injected.
                 tracing::error!(%error, "cannot set a fake clock");

@@ -139,7 +139,7 @@ mod tests {
         // Neither a fabricated registration nor a recorded call without a reply proves a replay.
         answers.add([
             answer(false, false, Reaction::Refused("OUTDATED".to_owned())),
-            answer(true, true, Reaction::Nothing("silence".to_owned())),
+            answer(true, true, Reaction::Nothing("timeout".to_owned())),
         ]);
         assert!(answers.summary().is_some());
         assert!(!answers.has_reply_to_recorded(false));
@@ -159,14 +159,14 @@ mod tests {
             answer,
         };
         let mut answers = Answers::default();
-        answers.add([answer(Reaction::Nothing("silence".to_owned()))]);
+        answers.add([answer(Reaction::Nothing("timeout".to_owned()))]);
         assert_eq!(answers.summary(), None);
         answers.add([answer(Reaction::Yes), answer(Reaction::No), answer(Reaction::Yes)]);
         let mut all = Answers::default();
         all.merge(answers);
         assert_eq!(
             all.summary().unwrap(),
-            "1 Prepare no, 1 Prepare nothing (silence), 2 Prepare yes"
+            "1 Prepare no, 1 Prepare nothing (timeout), 2 Prepare yes"
         );
         let counted = all.of("replay-messages");
         assert_eq!(counted.len(), 3);

@@ -236,7 +236,7 @@ async fn await_reaction<A>(call: impl Future<Output = Result<A, tonic::Status>>)
     match tokio::time::timeout(TIMEOUT, call).await {
         Ok(Ok(_)) => Reaction::Done,
         Ok(Err(status)) => Reaction::refusal(&status),
-        Err(_) => Reaction::Nothing("silence".to_owned()),
+        Err(_) => Reaction::Nothing("timeout".to_owned()),
     }
 }
 

@@ -188,7 +188,7 @@ async fn call(channel: Channel, path: PathAndQuery, body: Bytes) -> Reaction {
             Reaction::Nothing(code) => Reaction::Refused(code),
             refused => refused,
         },
-        Err(_) => Reaction::Nothing("silence".to_owned()),
+        Err(_) => Reaction::Nothing("timeout".to_owned()),
     }
 }
 

@@ -157,7 +157,7 @@ async fn deliver(to: Member, channel: Channel, envelope: CoordinatorEnvelope) ->
         transaction: envelope.transaction,
         answer: answered
             .await
-            .unwrap_or_else(|_| Reaction::Nothing("silence".to_owned())),
+            .unwrap_or_else(|_| Reaction::Nothing("timeout".to_owned())),
     }
 }
 

@@ -61,7 +61,7 @@ async fn deliver(channel: Channel, envelope: ParticipantEnvelope) -> MessageAnsw
         transaction: Some(envelope.recorded.transaction),
         answer: answered
             .await
-            .unwrap_or_else(|_| Reaction::Nothing("silence".to_owned())),
+            .unwrap_or_else(|_| Reaction::Nothing("timeout".to_owned())),
     }
 }
 
