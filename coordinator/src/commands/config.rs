@@ -74,7 +74,10 @@ fn check_machine(draft: &mut Draft) {
         draft.findings.check("listen", checked);
     }
     if let Some(metrics) = draft.metrics_address {
-        let checked = check_host((metrics.ip(), 0));
+        // Keeps the interface of a link-local address.
+        let mut any_port = metrics;
+        any_port.set_port(0);
+        let checked = check_host(any_port);
         draft.findings.check("metrics_address", checked);
         if draft
             .listen
@@ -158,11 +161,34 @@ fn check_host(host: impl ToSocketAddrs) -> Result<(), String> {
 }
 
 fn share_port(listen: &Address, metrics: SocketAddr) -> bool {
-    let is_same_host =
-        |ip: IpAddr| ip == metrics.ip() || ip.is_unspecified() || metrics.ip().is_unspecified();
+    // `::` covers both address families, and `0.0.0.0` only its own.
+    let covers = |all: IpAddr, one: IpAddr| all.is_unspecified() && (all.is_ipv6() || one.is_ipv4());
+    let is_same_host = |ip| ip == metrics.ip() || covers(ip, metrics.ip()) || covers(metrics.ip(), ip);
     if listen.port() != metrics.port() {
         return false;
     }
     let resolved = (listen.host(), listen.port()).to_socket_addrs();
     resolved.is_ok_and(|mut addresses| addresses.any(|address| is_same_host(address.ip())))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_port_clash_depends_on_the_address_family() {
+        for (one, other, clashes) in [
+            ("0.0.0.0:1", "127.0.0.1:1", true),
+            ("0.0.0.0:1", "[::1]:1", false),
+            ("[::]:1", "127.0.0.1:1", true),
+        ] {
+            for (listen, metrics) in [(one, other), (other, one)] {
+                assert_eq!(
+                    share_port(&listen.parse().unwrap(), metrics.parse().unwrap()),
+                    clashes,
+                    "{listen} {metrics}"
+                );
+            }
+        }
+    }
 }
