@@ -241,9 +241,7 @@ fn suggests_another_node(error: &Status, until: Instant) -> bool {
 
 /// Whether the error proves that the attempt had no effect. Any other error leaves that unknown.
 fn started_nothing(error: &Status) -> bool {
-    matches!(
-        unanimo_proto::reason_of(error),
-        Some(ErrorReason::Overloaded | ErrorReason::NoLeader | ErrorReason::Premature)
-    ) || never_processed(error)
+    unanimo_proto::reason_of(error).is_some_and(ErrorReason::is_deferral)
+        || never_processed(error)
         || is_tls_required(error)
 }

@@ -122,6 +122,12 @@ impl ErrorReason {
         }
     }
 
+    /// Whether the refusal is temporary, and proves that the call started nothing.
+    #[doc(hidden)]
+    pub const fn is_deferral(self) -> bool {
+        matches!(self, Self::Overloaded | Self::NoLeader | Self::Premature)
+    }
+
     /// Whether the refusal is permanent: the call started nothing, and a retry gets the same answer.
     ///
     /// The *transaction* may still have been decided by an earlier call with the same id; only a reply reports an outcome (R13).

@@ -11,7 +11,7 @@ use unanimo_proto::identity::add_cluster_identity;
 use unanimo_proto::misdirection::{ConnectionAge, is_misdirected};
 use unanimo_proto::transport::{Connector, Deadline, MAX_MESSAGE_BYTES};
 use unanimo_proto::v1::coordinator_client::CoordinatorClient;
-use unanimo_proto::{forward_version, never_processed};
+use unanimo_proto::{ErrorReason, forward_version, never_processed, reason_of};
 use unanimo_trace::Span;
 
 use super::GrpcResult;
@@ -98,7 +98,10 @@ impl Forwarder {
             // This node has checked the cluster's name and identity, so `WRONG_CLUSTER` is not the caller's fault.
             if refused_by.is_some_and(|node| node != leader.node.0) || is_misdirected(&error) {
                 self.drop_misdirected(&leader.address, &error);
-                return no_leader();
+                // A proxy may have tried the leader first.
+                if reason_of(&error) != Some(ErrorReason::OutcomeUnknown) {
+                    return no_leader();
+                }
             }
             // tonic reports an expired deadline as a cancellation.
             let late = deadline.is_some_and(|deadline| deadline.remaining() <= ROUNDING);

@@ -3,6 +3,7 @@
 
 mod counting;
 mod inquiries;
+mod proxy_retry;
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -29,10 +30,15 @@ use crate::driver::{Driver, DriverError};
 use crate::ids::IdSource;
 use crate::metrics::Call;
 use counting::{count_answers, counted, is_forwarded};
+use proxy_retry::ProxyAttempt;
 
 /// Serves `unanimo.v1.Coordinator`. Cheap to clone.
 #[derive(Clone)]
-pub(crate) struct CoordinatorService(Arc<Context>);
+pub(crate) struct CoordinatorService {
+    context: Arc<Context>,
+    /// How the stream was opened whose calls this clone serves, if any. A proxy that retries a stream replays its calls.
+    stream_attempt: ProxyAttempt,
+}
 
 pub(crate) struct Context {
     cluster: ClusterId,
@@ -50,7 +56,7 @@ impl Deref for CoordinatorService {
     type Target = Context;
 
     fn deref(&self) -> &Context {
-        &self.0
+        &self.context
     }
 }
 
@@ -62,7 +68,7 @@ impl CoordinatorService {
         ids: Arc<dyn IdSource>,
         stopping: CancellationToken,
     ) -> Result<Self, AddressError> {
-        Ok(Self(Arc::new(Context {
+        let context = Arc::new(Context {
             cluster: config.cluster.clone(),
             address: config.address().parse()?,
             driver,
@@ -70,7 +76,15 @@ impl CoordinatorService {
             ids,
             begins: RateLimit::new(config.limits.begins_per_second),
             stopping,
-        })))
+        });
+        Ok(Self {
+            context,
+            stream_attempt: ProxyAttempt::First,
+        })
+    }
+
+    fn proxy_attempt<Q>(&self, request: &Request<Q>) -> ProxyAttempt {
+        self.stream_attempt.max(ProxyAttempt::of(request.metadata()))
     }
 
     /// Runs a transaction with the operations of its branches.
@@ -116,6 +130,7 @@ impl Coordinator for CoordinatorService {
     type ExchangeStream = Answers<Initiators>;
 
     async fn submit(&self, request: Request<v1::SubmitRequest>) -> GrpcResult<v1::SubmitReply> {
+        let attempt = self.proxy_attempt(&request);
         counted(Call::Submit, request, async |request| {
             let message = request.get_ref();
             check_cluster(&self.cluster, &message.cluster)?;
@@ -138,6 +153,7 @@ impl Coordinator for CoordinatorService {
             }))
         })
         .await
+        .map_err(|error| attempt.qualify(error))
     }
 
     async fn begin(&self, request: Request<v1::BeginRequest>) -> GrpcResult<v1::BeginReply> {
@@ -161,6 +177,7 @@ impl Coordinator for CoordinatorService {
         &self,
         request: Request<v1::CommitTransactionRequest>,
     ) -> GrpcResult<v1::CommitTransactionReply> {
+        let attempt = self.proxy_attempt(&request);
         counted(Call::Commit, request, async |request| {
             let message = request.get_ref();
             check_cluster(&self.cluster, &message.cluster)?;
@@ -181,6 +198,7 @@ impl Coordinator for CoordinatorService {
             }))
         })
         .await
+        .map_err(|error| attempt.qualify(error))
     }
 
     async fn abort(
@@ -287,7 +305,11 @@ impl Coordinator for CoordinatorService {
                 ..answers
             })
         };
-        let answers = answer_initiators(self, request, self.stopping.clone().cancelled_owned());
+        let service = Self {
+            stream_attempt: self.proxy_attempt(&request),
+            ..self.clone()
+        };
+        let answers = answer_initiators(&service, request, self.stopping.clone().cancelled_owned());
         Ok(answers.map(|answers| answers.map(name_leader).boxed()))
     }
 }
