@@ -27,6 +27,9 @@ pub(super) const SESSION: &str =
 const SET_TIMEOUTS: &str = "set idle_transaction_timeout = ?, \
      max_statement_time = if(@@max_statement_time = 0, ?, @@max_statement_time)";
 
+/// The savepoint of the statements below. The server's error names it if it is missing.
+const SAVEPOINT: &str = "unanimo_http_transaction_of_request";
+
 /// Rolls back, and turns `autocommit` off again in case a handler has turned it on.
 const ROLL_BACK: &str =
     "begin not atomic rollback; set autocommit = 0; savepoint unanimo_http_transaction_of_request; end";
@@ -145,7 +148,14 @@ pub(super) async fn commit(
 ) -> Result<(), BoxError> {
     let [high, low] = halves(&request.id);
     let values = [Value::Bytes(record), high, low, Value::Integer(request.received)];
-    execute_with_fallback(sql, STORE, STORE_IF_CLAIMED, &values).await?;
+    match sql.execute(STORE, &values).await {
+        // Matches the text, because the error's type depends on the driver.
+        Err(error) if error_chain(&*error).contains(SAVEPOINT) => {
+            sql.execute(STORE_IF_CLAIMED, &values).await?
+        }
+        // Any other error may come from a result that the handler has left unread, so its work may be incomplete.
+        stored => stored?,
+    };
     Ok(())
 }
 

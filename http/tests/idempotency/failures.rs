@@ -95,6 +95,16 @@ async fn a_cancelled_statement_leaves_no_stale_reply() {
     assert_eq!(shop.orders().await, [3, 3]);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn an_error_in_an_unread_result_prevents_the_commit() {
+    let shop = Shop::new(World::new(Dialect::MariaDb, "unread_result").await).await;
+    let process = shop.start(long_timeouts());
+    assert_eq!(send(&process, order(1, "leave-unread")).await.status, 503);
+    assert_eq!(shop.orders().await, [0, 0]);
+    assert_eq!(send(&process, order(1, "leave-unread")).await.status, 201);
+    assert_eq!(shop.orders().await, [1, 1]);
+}
+
 /// On MariaDB `start transaction` and DDL commit the earlier changes, together with the key.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_key_committed_by_its_handler_reports_a_lost_response() {

@@ -12,6 +12,7 @@ use axum::{Extension, Router};
 use bytes::Bytes;
 use http::{HeaderMap, Request, StatusCode};
 use http_body_util::BodyExt as _;
+use mysql_async::prelude::Queryable as _;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 use tower::ServiceExt as _;
@@ -178,6 +179,12 @@ async fn place(
             if plan == "cut-and-continue" {
                 sql.run("do 0").await.unwrap();
             }
+        }
+        "leave-unread" => {
+            let Session::MariaDb(connection) = &mut *sql else {
+                unreachable!("the plan is for MariaDB");
+            };
+            connection.query_iter("do 0; call missing()").await.unwrap();
         }
         "wait" | "ignore-and-wait" => {
             shop.waiting.add_permits(1);

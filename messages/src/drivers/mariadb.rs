@@ -91,8 +91,8 @@ impl Database for MariaDbConnector {
 ///
 /// [`begin`](Connection::begin) disables autocommit until [`commit`](Connection::commit) or [`rollback`](Connection::rollback), so end the
 /// transaction with these, not with SQL. If the transaction has already ended, as after a deadlock or the implicit commit of DDL, `commit`
-/// rolls back the later statements, and returns an error. It does not detect other errors of statements that run directly on the [`Conn`]:
-/// MariaDB commits the remaining statements.
+/// rolls back the later statements, and returns an error. It also fails after an error in an unread result. It does not detect an ignored
+/// error of a statement that runs directly on the [`Conn`]: MariaDB commits the remaining statements.
 pub struct MariaDbConnection {
     connection: CheckedConnection,
     connector: Arc<Connector>,
@@ -181,6 +181,10 @@ impl Connection for MariaDbConnection {
                 "a statement of the transaction has failed, so all of its changes are rolled back".into(),
             );
         }
+        if let Err(unread) = self.connection.drain().await {
+            let _ = self.rollback().await;
+            return Err(unread.into());
+        }
         let commit = if self.has_begun { COMMIT } else { "commit" };
         let Err(error) = self.connection.run(commit).await else {
             self.has_begun = false;
@@ -203,6 +207,8 @@ impl Connection for MariaDbConnection {
     }
 
     async fn rollback(&mut self) -> Result<(), BoxError> {
+        // An unread error would keep the driver from sending the rollback, and the next `begin` would commit.
+        let _ = self.connection.drain().await;
         let rollback = if take(&mut self.has_begun) {
             ROLLBACK
         } else {

@@ -47,11 +47,12 @@ impl HostAddresses {
     ///
     /// # Errors
     ///
-    /// The quickest error that is not from the operating system, if any. Otherwise a closed port or a timeout at one address would hide
-    /// that the server at another has refused the password.
+    /// The first error that `is_final`, after which no address is tried. Otherwise the quickest error that is not from the operating
+    /// system, if any, so that a closed port or a timeout at one address does not hide that the server at another has refused the password.
     pub async fn connect<T, E: Error + 'static, F: Future<Output = Result<T, E>>>(
         self,
         log_in: impl Fn(Option<IpAddr>) -> F,
+        is_final: impl Fn(&E) -> bool,
     ) -> Result<T, E> {
         let mut errors = Vec::new();
         for address in self.0 {
@@ -59,6 +60,7 @@ impl HostAddresses {
             let started = Instant::now();
             match log_in((!has_scope).then_some(address.ip())).await {
                 Ok(connection) => return Ok(connection),
+                Err(error) if is_final(&error) => return Err(error),
                 Err(error) => errors.push((error, started.elapsed())),
             }
         }
@@ -91,9 +93,12 @@ mod tests {
             }
             "closed" => Err(io::Error::from_raw_os_error(111)),
             "denies" => Err(io::ErrorKind::PermissionDenied.into()),
+            "full" => Err(io::ErrorKind::QuotaExceeded.into()),
             _ => Ok(()),
         };
-        let result = HostAddresses(addresses).connect(log_in).await;
+        let result = HostAddresses(addresses)
+            .connect(log_in, |error| error.kind() == io::ErrorKind::QuotaExceeded)
+            .await;
         (result.map_err(|error| error.kind()), started.elapsed().as_secs())
     }
 
@@ -112,9 +117,20 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn only_a_final_error_ends_the_attempts() {
+        assert_eq!(
+            connect(["full", "accepts"]).await.0,
+            Err(io::ErrorKind::QuotaExceeded)
+        );
+        assert_eq!(connect(["denies", "accepts"]).await.0, Ok(()));
+    }
+
+    #[tokio::test]
     async fn a_link_local_address_is_left_to_the_driver() {
         let addresses = HostAddresses(vec!["[fe80::1%2]:0".parse().unwrap()]);
-        let given = addresses.connect(async |address| io::Result::Ok(address)).await;
+        let given = addresses
+            .connect(async |address| io::Result::Ok(address), |_| false)
+            .await;
         assert_eq!(given.unwrap(), None);
     }
 }

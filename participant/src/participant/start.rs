@@ -84,6 +84,10 @@ impl Participant {
             if !options.has_folder() {
                 return Self::open_without_folder(start, manager).await;
             }
+            // Checked before the folder is created, which a container without a volume may not allow.
+            if manager.shared_journal().is_some() {
+                return Err(StartError::TwoJournals);
+            }
             let folder = options.data.clone();
             let opened = on_blocking_thread(move || -> Result<_, StartError> {
                 let data = |source| StartError::Data {

@@ -207,17 +207,14 @@ impl<R: Reservation> Reservations<R> {
             return Ok(database.exhausted());
         };
         let rollback = database.rollback_statements(transaction);
-        let voted = {
-            let mut sql = session.sql(transaction)?;
-            let reserving = async {
-                match &request {
-                    Ok(Request::Operation(operation)) => self.service.reserve(&mut sql, operation).await,
-                    Ok(Request::Holds(holds)) => self.promise_holds(&mut sql, holds).await,
-                    Err(reason) => Ok(Vote::no(reason.clone())),
-                }
-            };
-            timeout_at(deadline, reserving).await
-        };
+        let reserving = session.lend(transaction, |mut sql| async move {
+            match &request {
+                Ok(Request::Operation(operation)) => self.service.reserve(&mut sql, operation).await,
+                Ok(Request::Holds(holds)) => self.promise_holds(&mut sql, holds).await,
+                Err(reason) => Ok(Vote::no(reason.clone())),
+            }
+        });
+        let voted = timeout_at(deadline, reserving).await;
         let refused = match voted.map_err(|_| database.operation_timed_out())? {
             // The SQL transaction stays open, because the record of the promise and the reservation are committed together.
             Ok(Vote::Yes) if shares_journal => {
@@ -256,7 +253,7 @@ impl<R: Reservation> Reservations<R> {
                 }
             }
             Ok(Vote::No { reason }) => Failure::Refused(reason),
-            Err(error) => Failure::of_operation(error),
+            Err(failure) => failure,
         };
         match shares_journal {
             false => database.refuse(refused, session, call, &rollback).await,

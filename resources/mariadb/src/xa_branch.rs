@@ -64,9 +64,8 @@ impl XaBranches {
                 }
             }
         };
-        let voted = timeout_at(deadline, operation(session.sql(transaction)?)).await;
+        let voted = timeout_at(deadline, session.lend(transaction, operation)).await;
         let refused = match voted.map_err(|_| self.database.operation_timed_out())? {
-            Ok(_) if session.is_shared() => Failure::Leaked,
             Ok(Vote::Yes) => {
                 call.finish(Some(Branch::Open(session)));
                 let redo = Redo::Prepared(self.database.names().incarnation).to_bytes();
@@ -83,7 +82,7 @@ impl XaBranches {
                 return Ok(Preparation::ReadOnly);
             }
             Ok(Vote::No { reason }) => Failure::Refused(reason),
-            Err(error) => Failure::of_operation(error),
+            Err(failure) => failure,
         };
         let reason = refused.into_reason()?;
         self.roll_back_open(transaction, session).await?;

@@ -1,4 +1,4 @@
-//! Statements on MariaDB whose future is dropped before their reply.
+//! Statements on MariaDB whose future is dropped before their reply, or whose results stay unread.
 
 use futures::FutureExt as _;
 use mysql_async::prelude::Queryable as _;
@@ -20,4 +20,24 @@ async fn a_transaction_does_not_begin_on_a_lagging_connection() {
     own.query_drop("rollback").await.unwrap();
     let error = connection.begin().await.unwrap_err();
     assert!(error.to_string().contains("connect again"), "{error}");
+}
+
+#[tokio::test]
+async fn an_unread_error_fails_a_commit_but_not_a_rollback() {
+    let world = World::new(Dialect::MariaDb, "unread_error").await;
+    world.run("create table notes (number int) engine = InnoDB").await;
+    let Session::MariaDb(mut connection) = world.connect().await else {
+        unreachable!("the world is on MariaDB");
+    };
+    let failing = "insert into notes values (1); call missing()";
+    connection.begin().await.unwrap();
+    connection.query_iter(failing).await.unwrap();
+    connection.rollback().await.unwrap();
+    connection.begin().await.unwrap();
+    connection.query_iter(failing).await.unwrap();
+    let error = connection.commit().await.unwrap_err();
+    assert!(error.to_string().contains("missing does not exist"), "{error}");
+    // Would commit a transaction that is still open.
+    connection.begin().await.unwrap();
+    assert_eq!(world.integers("select count(*) from notes").await, [0]);
 }

@@ -12,6 +12,7 @@ async fn a_start_needs_either_a_folder_or_a_shared_journal() {
     options.data = folder.path().to_owned();
     let both = Participant::start(options.clone(), Journal::new()).await.err();
     assert!(matches!(both, Some(StartError::TwoJournals)), "{both:?}");
+    assert_eq!(folder.path().read_dir().unwrap().count(), 0);
     options.data.clear();
     let neither = Participant::start(options, world.recorder.clone()).await.err();
     assert!(matches!(neither, Some(StartError::NoJournal)), "{neither:?}");

@@ -180,7 +180,7 @@ impl Database {
             let Some(permit) = self.operations.permit(queue_deadline).await else {
                 return Ok(None);
             };
-            self.decision_queue.admit_reservation(deadline).await?;
+            self.decision_queue.admit_reservation(queue_deadline).await?;
             // The deadline does not interrupt a login: the server blocks a host after `max_connect_errors` interrupted handshakes.
             let leased = self.operations.lease(permit, remaining).await;
             let lease = leased.map_err(unavailable)?;

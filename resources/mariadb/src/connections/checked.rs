@@ -1,4 +1,4 @@
-//! Detects a connection whose replies lag by one statement.
+//! Detects a connection whose replies lag by one statement, or that has unread results.
 //!
 //! If the future of a statement is dropped before its reply, the driver gives each later statement the reply to its predecessor. A commit
 //! would then seem to succeed before the server has answered it.
@@ -8,7 +8,7 @@ use std::ops::Deref;
 
 use mysql_async::consts::StatusFlags;
 use mysql_async::prelude::Queryable as _;
-use mysql_async::{Conn, Error, Params, Row};
+use mysql_async::{Conn, Error, Params, QueryResult, Row, TextProtocol};
 
 /// A connection that this library shares with a service's code.
 #[doc(hidden)]
@@ -94,6 +94,19 @@ impl CheckedConnection {
             };
         }
         self.usable().map(drop)
+    }
+
+    /// Discards the results that the service has left unread, and returns their error, if any. The driver would otherwise return that error
+    /// for the next statement, without sending it. Takes a round trip only if results may be unread.
+    pub async fn drain(&mut self) -> Result<(), Error> {
+        // An error that the driver has read ahead looks like one that the service has seen.
+        let is_drained = self.connection.last_ok_packet().is_some()
+            && QueryResult::<TextProtocol>::new(&mut self.connection).is_empty();
+        // The next statement reports an unusable connection.
+        if is_drained || !self.is_usable() {
+            return Ok(());
+        }
+        self.connection.ping().await
     }
 
     /// Whether a transaction is open, according to the last reply. None after an error.

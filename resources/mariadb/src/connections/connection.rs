@@ -63,7 +63,7 @@ pub(crate) struct Target {
     opts: Opts,
     /// The file with the trusted issuers. Read for each connection, so that certificate rotation needs no restart.
     issuers: Option<PathBuf>,
-    /// The TLS settings, if they use the system trust store. `opts` then has none, so that a login copies the roots only once.
+    /// The TLS settings, if they use the system trust store. `opts` then has none.
     system_trust: Option<TrustCache<SslOpts>>,
     /// Read for each connection, so that a changed password needs no restart.
     password_file: Option<PathBuf>,
@@ -120,14 +120,11 @@ impl Target {
         let addresses = HostAddresses::resolve(self.opts.ip_or_hostname())
             .await
             .map_err(mysql_async::Error::from)?;
-        let log_in_at = |address: Option<IpAddr>| {
-            log_in(opts.clone().resolved_ips(address.map(|address| [address]))).map(|login| match login {
-                // A server's refusal ends the attempts, because the next address may be another server, which lacks this one's locks.
-                Ok(_) | Err(ConnectionError::Server(mysql_async::Error::Server(_))) => Ok(login),
-                Err(error) => Err(error),
-            })
-        };
-        addresses.connect(log_in_at).await?
+        let log_in_at =
+            |address: Option<IpAddr>| log_in(opts.clone().resolved_ips(address.map(|address| [address])));
+        // A server's refusal ends the attempts, because the next address may be another server, which lacks this one's locks.
+        let is_refusal = |error: &_| matches!(error, ConnectionError::Server(mysql_async::Error::Server(_)));
+        addresses.connect(log_in_at, is_refusal).await
     }
 
     /// Opens a connection, and runs the statement that sets its session's variables.

@@ -8,7 +8,7 @@ use tokio::sync::{OwnedMutexGuard, OwnedSemaphorePermit};
 use unanimo_participant::TransactionId;
 
 use super::checked::CheckedConnection;
-use super::failure::Failure;
+use super::failure::{BoxError, Failure};
 use super::pool::Lease;
 use super::sql::Sql;
 
@@ -73,14 +73,23 @@ impl Session {
         Ok((session, rows))
     }
 
-    /// The SQL transaction, for an operation.
-    pub(crate) fn sql(&self, transaction: TransactionId) -> Result<Sql, Failure> {
+    /// Runs a service's method in the SQL transaction. An error in a result that the method leaves unread counts as the method's error.
+    pub(crate) async fn lend<T, F: Future<Output = Result<T, BoxError>>>(
+        &self,
+        transaction: TransactionId,
+        method: impl FnOnce(Sql) -> F,
+    ) -> Result<T, Failure> {
         let mut connection = self.connection()?;
         connection.usable().map_err(Failure::of_guard)?;
-        Ok(Sql {
+        let result = method(Sql {
             connection,
             transaction,
         })
+        .await
+        .map_err(Failure::of_operation)?;
+        let drained = self.connection()?.drain().await;
+        drained.map_err(|error| Failure::of_operation(error.into()))?;
+        Ok(result)
     }
 
     /// Runs statements of this library.
@@ -160,11 +169,6 @@ impl Session {
     /// Keeps the connection's slot in the pool taken, even after this session is dropped.
     pub(crate) fn permit(&self) -> Arc<OwnedSemaphorePermit> {
         Arc::clone(&self.lease.permit)
-    }
-
-    /// Whether an operation still holds its [`Sql`].
-    pub(crate) fn is_shared(&self) -> bool {
-        Arc::strong_count(&self.lease.connection) > 1
     }
 
     /// Returns the connection to the pool. The SQL transaction must have ended.

@@ -12,7 +12,7 @@ use super::checked::CheckedConnection;
 /// [`Queryable`](mysql_async::prelude::Queryable) has the methods for queries.
 ///
 /// The operation must neither end the transaction nor keep this value after its return: in both cases the vote is No. Statements such as
-/// `CREATE TABLE` and `TRUNCATE` also end the transaction.
+/// `CREATE TABLE` and `TRUNCATE` also end the transaction. An error in a result that the operation leaves unread fails the operation.
 ///
 /// If the future of a statement is dropped before its reply, as by `timeout` or `select!`, the operation has to return: the driver would
 /// give that reply to the next statement. The library then closes the connection, and the vote is No. There are two exceptions, if further

@@ -130,12 +130,13 @@ impl<R: Reservation> Reservations<R> {
             Request::Operation(operation) => operation,
             Request::Holds(holds) => return self.end_holds(session, transaction, &holds, end).await,
         };
-        let mut sql = session.sql(transaction)?;
-        let applied = match end {
-            End::Confirm => self.service.confirm(&mut sql, &operation).await,
-            End::Cancel => self.service.cancel(&mut sql, &operation).await,
+        let method = |mut sql| async move {
+            match end {
+                End::Confirm => self.service.confirm(&mut sql, &operation).await,
+                End::Cancel => self.service.cancel(&mut sql, &operation).await,
+            }
         };
-        applied.map_err(Failure::of_operation)
+        session.lend(transaction, method).await
     }
 }
 

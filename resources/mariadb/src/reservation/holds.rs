@@ -128,13 +128,10 @@ impl<R: Reservation> Holds<R> {
                 Some(true) => (Vote::Yes, "commit".to_owned()),
                 Some(false) => return Ok(Vote::no(format!("the hold {hold} is for another operation"))),
                 None => {
-                    let mut sql = session.sql(hold.placeholder_transaction())?;
-                    let reserved = service.reserve(&mut sql, operation).await;
+                    let reserve = |mut sql| async move { service.reserve(&mut sql, operation).await };
+                    let vote = session.lend(hold.placeholder_transaction(), reserve).await?;
                     let insert = hold_table::insert(names, hold, bytes, time);
-                    (
-                        reserved.map_err(Failure::of_operation)?,
-                        format!("{RELEASE_GUARD}; {insert}; commit"),
-                    )
+                    (vote, format!("{RELEASE_GUARD}; {insert}; commit"))
                 }
             };
             if vote == Vote::Yes {
@@ -242,11 +239,8 @@ impl<R: Reservation> Reservations<R> {
             };
             let operation = R::read(&operation).map_err(unreadable)?;
             session.run(&hold_table::delete(names, hold)).await?;
-            let confirmed = self
-                .service
-                .confirm(&mut session.sql(transaction)?, &operation)
-                .await;
-            confirmed.map_err(Failure::of_operation)?;
+            let confirm = |mut sql| async move { self.service.confirm(&mut sql, &operation).await };
+            session.lend(transaction, confirm).await?;
         }
         Ok(())
     }
@@ -303,11 +297,8 @@ impl<R: Reservation> Reservations<R> {
             let operation = R::read(&operation).map_err(unreadable)?;
             // Deletes the row before the service's method runs, so that the hold is not released twice if the method itself commits.
             session.run(&hold_table::delete(database.names(), hold)).await?;
-            let mut sql = session.sql(hold.placeholder_transaction())?;
-            let cancelled = self.service.cancel(&mut sql, &operation).await;
-            cancelled.map_err(Failure::of_operation)?;
-            // Dropped, because the session cannot use the connection while an `Sql` exists.
-            drop(sql);
+            let cancel = |mut sql| async move { self.service.cancel(&mut sql, &operation).await };
+            session.lend(hold.placeholder_transaction(), cancel).await?;
             session.run(&format!("{RELEASE_GUARD}; commit")).await?;
             Ok::<_, Failure>(true)
         });

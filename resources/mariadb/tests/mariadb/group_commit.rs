@@ -16,8 +16,8 @@ use self::Outcome::{Committed, Panicked, Retryable, SetAside};
 use crate::holds::{HOUR, id, order};
 use crate::reserving_processes::ReservingProcess;
 use crate::support::{
-    CANCEL_THEN, Script, Scripts, World, commit, connect_with_retry, freeze_clock, start_server, take_lamp,
-    transaction, yes,
+    CANCEL_THEN, READ_PART_OF, Script, Scripts, World, commit, connect_with_retry, freeze_clock,
+    start_server, take_lamp, transaction, yes,
 };
 
 const LINGER: Duration = Duration::from_millis(1);
@@ -361,6 +361,20 @@ async fn a_cancelled_statement_does_not_hide_the_error_of_a_later_confirm() {
     };
     let (_, outcome, ()) = tokio::join!(biased; shop.commit(0), shop.commit(1), resuming);
     assert_eq!(outcome, Retryable);
+}
+
+#[tokio::test]
+async fn an_unread_error_does_not_replace_a_statement_of_the_next_confirm() {
+    let unread = format!("{READ_PART_OF}begin not atomic select 1; {FAIL}; end");
+    let shop = Shop::start(World::new("batch_unread").await, false, &[&[&unread]]).await;
+    let tolerant = Script {
+        confirm: vec![SELL.to_owned()],
+        ignores_errors: true,
+        ..Script::default()
+    };
+    yes(&shop.manager, 1, tolerant.bytes()).await;
+    assert_eq!(shop.commit_together(0..2).await, [Retryable, Committed]);
+    assert_eq!(shop.sold().await, (0, 1));
 }
 
 #[tokio::test]

@@ -390,3 +390,20 @@ async fn a_large_reservation_is_decided_after_a_column_was_added() {
     }
     assert_eq!(world.lamps().await, (20, 4));
 }
+
+#[tokio::test]
+async fn a_backlog_of_decisions_refuses_a_reservation_at_the_queue_deadline() {
+    let world = World::new("backlog_deadline").await;
+    let mut options = world.options();
+    options.finishing_connections = 1;
+    let timeout = options.operation_timeout;
+    let manager = world.reserving_with(options).await;
+    let redo = yes(&manager, 0, take_lamp()).await;
+    // Polled only once, so the backlog stays.
+    let mut backlog = join_all((0..10).map(|_| manager.commit(transaction(0), redo.clone())));
+    assert!(futures::poll!(&mut backlog).is_pending());
+    tokio::time::pause();
+    let refused = tokio::time::timeout(timeout * 3 / 4, manager.prepare(transaction(1), take_lamp())).await;
+    let error = refused.unwrap().unwrap_err().to_string();
+    assert!(error.contains("backlog of decisions"), "{error}");
+}

@@ -68,6 +68,8 @@ pub(crate) const CANCEL: &str = "cancel";
 /// A prefix for a script entry: drops a statement like [`CANCEL`], and then runs the rest of the entry through the same borrow of the
 /// connection. The second statement clears the driver's flag for a cancelled statement.
 pub(crate) const CANCEL_THEN: &str = "cancel, then ";
+/// A prefix for a script entry: runs the rest of the entry, reads two rows at most, and leaves the remaining results unread.
+pub(crate) const READ_PART_OF: &str = "read part of ";
 /// A script entry that fails unless the previous statement has changed one row.
 pub(crate) const EXPECT_ONE_ROW: &str = "expect one row";
 
@@ -109,6 +111,11 @@ impl Script {
                     let connection: &mut Conn = sql;
                     let _ = connection.query_drop("do sleep(0.2)").now_or_never();
                     connection.query_drop(&entry[CANCEL_THEN.len()..]).await
+                }
+                entry if entry.starts_with(READ_PART_OF) => {
+                    let mut result = sql.exec_iter(&entry[READ_PART_OF.len()..], ()).await?;
+                    result.next().await?;
+                    result.next().await.map(drop)
                 }
                 EXPECT_ONE_ROW if sql.affected_rows() == 1 => Ok(()),
                 EXPECT_ONE_ROW => return Ok(Vote::no("no row has changed")),

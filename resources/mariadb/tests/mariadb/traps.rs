@@ -11,8 +11,8 @@ use unanimo_mariadb::{BoxError, MariaDb, Reservation, Sql, Vote};
 use unanimo_participant::{Bytes, Preparation, ResourceError, ResourceManager};
 
 use crate::support::{
-    CANCEL, CANCEL_THEN, EXPECT_ONE_ROW, Script, Scripts, TIMEOUT, Transparent, World, abort, commit,
-    connect_with_retry, connect_xa, no, take_lamp, transaction, vote, yes,
+    CANCEL, CANCEL_THEN, EXPECT_ONE_ROW, READ_PART_OF, Script, Scripts, TIMEOUT, Transparent, World, abort,
+    commit, connect_with_retry, connect_xa, no, take_lamp, transaction, vote, yes,
 };
 
 const TAKE: &str = "update stock set free = free - 1 where item = 'lamp'";
@@ -388,4 +388,32 @@ async fn a_table_that_is_rebuilt_during_an_operation_causes_a_retryable_no() {
     let (reason, ()) = join(no(&manager, 1, operation.clone()), migrating).await;
     assert!(reason.starts_with("busy:") && reason.contains("1412"), "{reason}");
     yes(&manager, 2, operation).await;
+}
+
+/// The library's own statements give the codes 1048 and 1305 another meaning.
+#[tokio::test]
+async fn an_error_in_an_unread_result_is_the_reason_of_a_no() {
+    async fn check(world: &World, manager: impl ResourceManager) {
+        let script = |rows: u32, last: &str| {
+            let read = format!("{READ_PART_OF}begin not atomic select seq from seq_1_to_{rows}; {last}; end");
+            Script::new(&[TAKE, &read]).bytes()
+        };
+        // After a single row the driver reads the error ahead.
+        for rows in [1, 5] {
+            for (failing, code) in [
+                ("insert into sold values (null)", "(1048)"),
+                ("call missing()", "(1305)"),
+            ] {
+                let reason = no(&manager, 1, script(rows, failing)).await;
+                assert!(reason.ends_with(code), "{rows}: {reason}");
+            }
+        }
+        let redo = yes(&manager, 2, script(5, "do 0")).await;
+        commit(&manager, 2, redo).await;
+        assert_eq!(world.lamps().await, (19, 0));
+    }
+    let reserving = World::new("unread_reserve").await;
+    check(&reserving, reserving.reserving().await).await;
+    let xa = World::new("unread_xa").await;
+    check(&xa, xa.xa().await).await;
 }

@@ -1,6 +1,7 @@
 //! A `COPY` that the service leaves unfinished. sqlx then gives the `COPY`'s reply to the next statement.
 
 use futures::FutureExt as _;
+use sqlx::Connection as _;
 use unanimo_participant::{Preparation, ResourceError, ResourceManager};
 use unanimo_postgres::{BoxError, Reservation, Vote};
 
@@ -14,6 +15,11 @@ async fn book(sql: &mut Connection, (plan, seat): Booking) -> Result<Vote, BoxEr
     if plan == "insert" {
         execute(sql, &format!("insert into seats values ({seat}, 'a')")).await?;
         return Ok(Vote::Yes);
+    }
+    if plan == "drop in a savepoint" {
+        let mut savepoint = sql.begin().await?;
+        drop(savepoint.copy_in_raw("copy seats from stdin").await?);
+        return Ok(Vote::no(plan));
     }
     let mut copy = sql.copy_in_raw("copy seats from stdin").await?;
     copy.send(format!("{seat}\ta\n").as_bytes()).await?;
@@ -62,7 +68,7 @@ async fn check(world: &World, manager: impl ResourceManager) {
     };
     manager.prepared().await.unwrap();
     insert(1).await;
-    for (seat, plan) in [(2, "cancel"), (3, "drop")] {
+    for (seat, plan) in [(2, "cancel"), (3, "drop"), (5, "drop in a savepoint")] {
         assert_eq!(no(&manager, 100 + seat, booking(plan, 100 + seat)).await, plan);
         insert(seat).await;
     }
@@ -83,7 +89,7 @@ async fn check(world: &World, manager: impl ResourceManager) {
     }
     manager.abort(transaction(104), None).await.unwrap();
     insert(4).await;
-    assert_eq!(world.taken().await, [1, 2, 3, 4]);
+    assert_eq!(world.taken().await, [1, 2, 3, 4, 5]);
 }
 
 #[tokio::test]

@@ -1,5 +1,7 @@
 //! The SQL transaction of a branch, from its first operation to its vote.
 
+use std::time::Duration;
+
 use tokio::time::timeout;
 use tokio_postgres::error::SqlState;
 use unanimo_core::{BUSY, RequestHash, causes};
@@ -33,6 +35,9 @@ const FIRE_TRIGGERS: &str = "set constraints all immediate";
 const INSERT_MARK: &str = "unanimo_mark";
 
 const ROLLED_BACK: Echo = Echo("rolled back");
+
+/// How long a rollback waits for a statement that the service has abandoned.
+const ROLLBACK_GRACE: Duration = Duration::from_secs(1);
 
 /// An open SQL transaction. Dropping it closes the connection, and the server rolls back.
 pub(crate) struct Session<D: Driver> {
@@ -87,6 +92,20 @@ impl<D: Driver> Session<D> {
     /// The connection in the SQL transaction, for an operation.
     pub(crate) fn connection(&mut self) -> &mut D::Connection {
         &mut self.lease.connection
+    }
+
+    /// Fails if an earlier operation has ended the SQL transaction, because the next one would run in autocommit mode.
+    pub(crate) async fn check_open(&mut self) -> Result<(), BoxError> {
+        // Unlike a `select`, this takes no snapshot.
+        match D::run(self.connection(), &format!("show {SETTING}")).await {
+            Ok(columns) if columns == [self.transaction.to_string()] => Ok(()),
+            Ok(_) => Err(ENDED.into()),
+            // A pooler has switched to a session that has never had the setting.
+            Err(error) if has_state::<D>(&error, &SqlState::UNDEFINED_OBJECT) => Err(ENDED.into()),
+            // The next operation may roll back to a savepoint.
+            Err(error) if has_failed::<D>(&error) => Ok(()),
+            Err(error) => Err(error),
+        }
     }
 
     /// Converts an error of the service's SQL, and notes whether [`rollback`](Self::rollback) has to close the connection.
@@ -292,6 +311,16 @@ impl<D: Driver> Session<D> {
         Ok(())
     }
 
+    /// Rolls back after a service's method, which may have left a query running or the driver confused by a `COPY`. Kills the session if
+    /// the rollback fails or exceeds [`ROLLBACK_GRACE`]. The kill misses a session that has lost its `application_name`.
+    pub(crate) async fn rollback_or_kill(self, server: &Server) -> Result<(), ResourceError> {
+        let application = self.application.clone();
+        match timeout(ROLLBACK_GRACE, self.rollback()).await {
+            Ok(Ok(())) => Ok(()),
+            Ok(Err(_)) | Err(_) => server.end_connection(&application).await,
+        }
+    }
+
     async fn expire_caches(&mut self) -> Result<(), BoxError> {
         // Behind a pooler, each transaction begins with empty caches.
         if self.lease.is_pooled || !self.lease.caches.note_rollback() {
@@ -308,8 +337,12 @@ impl<D: Driver> Session<D> {
 
 /// Whether the server refuses all statements but a rollback, because an earlier one has failed.
 fn has_failed<D: Driver>(error: &BoxError) -> bool {
+    has_state::<D>(error, &SqlState::IN_FAILED_SQL_TRANSACTION)
+}
+
+fn has_state<D: Driver>(error: &BoxError, state: &SqlState) -> bool {
     let cause = causes(&**error).find_map(D::cause);
-    matches!(cause, Some(Cause::Server { code, .. }) if code == SqlState::IN_FAILED_SQL_TRANSACTION.code())
+    matches!(cause, Some(Cause::Server { code, .. }) if code == state.code())
 }
 
 fn are_marks_missing<D: Driver>(error: &BoxError) -> bool {

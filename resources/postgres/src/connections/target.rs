@@ -321,7 +321,8 @@ async fn connect_to_host<C, F: Future<Output = Result<C, BoxError>>>(
         }
         log_in(within, connect(host))
     };
-    addresses.connect(log_in_at).await
+    // No refusal is final: the server may be a standby, or still starting.
+    addresses.connect(log_in_at, |_| false).await
 }
 
 /// Runs a login with a timeout, and classifies its error.

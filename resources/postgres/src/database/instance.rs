@@ -15,7 +15,7 @@ use super::sessions::Sessions;
 use crate::branch::branches::{Branch, Branches};
 use crate::branch::lock_holders::lock_holders;
 use crate::branch::operation::VoteResult;
-use crate::branch::refusal::{end_reading, no, refuse};
+use crate::branch::refusal::{end_reading, no, refuse, refuse_operation};
 use crate::branch::session::PromiseResult;
 use crate::checks::bindings::Bindings;
 use crate::checks::failover::FailoverCheck;
@@ -182,7 +182,13 @@ impl<D: Driver> Database<D> {
         let Some((mut session, call)) = begun else {
             return Ok(no(format!("{BUSY} all database connections are in use")));
         };
-        let voted = timeout_at(deadline, operation(session.connection())).await;
+        let running = async {
+            if !is_first {
+                session.check_open().await?;
+            }
+            operation(session.connection()).await
+        };
+        let voted = timeout_at(deadline, running).await;
         let refused = match voted.map_err(|_| self.sessions.timeout_error())? {
             Ok(Vote::Yes) => {
                 call.finish(Some(Branch::Open(session)));
@@ -206,7 +212,7 @@ impl<D: Driver> Database<D> {
             Ok(Vote::No { reason }) => Failure::Refused(reason),
             Err(error) => session.failure(error),
         };
-        refuse(refused, session, call).await
+        refuse_operation(&self.server, refused, session, call).await
     }
 
     /// Returns the vote, unless it is a No or ReadOnly for a transaction that another process may have reserved or committed: these effects

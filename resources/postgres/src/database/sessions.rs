@@ -151,7 +151,7 @@ impl<D: Driver> Sessions<D> {
         let Some(permit) = permit else {
             return Ok(None);
         };
-        self.decision_queue.admit_reservation(deadline).await?;
+        self.decision_queue.admit_reservation(queue_deadline).await?;
         // Probing idle connections gets half of the timeout, so that a dead connection leaves time to open a new one.
         let leasing = self.operations.lease(permit, self.operation_timeout / 2);
         let leased = timeout_at(deadline, leasing).await;

@@ -69,6 +69,8 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
         if must_apply(is_applied) {
             let applying = self.apply(&mut session, transaction, end, operation);
             let Ok(applied) = timeout(TIMEOUT, applying).await else {
+                // The server would not notice a closed connection during a statement, and would keep the locks.
+                session.rollback_or_kill(self.database.server()).await?;
                 let method = match end {
                     End::Confirm => "confirm",
                     End::Cancel => "cancel",
@@ -80,7 +82,7 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
             if let Err(failure) = applied {
                 // Rolls back immediately, because the next attempt needs the rows. If this fails, the connection is closed, and the
                 // server rolls back.
-                let _ = session.rollback().await;
+                let _ = session.rollback_or_kill(self.database.server()).await;
                 return Err(match failure {
                     // The service has closed the guard's cursor and committed, so a retry would repeat effects.
                     Failure::Refused(reason) if self.has_committed(xid).await? => {

@@ -23,7 +23,7 @@ pub(super) const CREATE: &str = "create table if not exists unanimo_holds (
 );
 create index if not exists unanimo_holds_expires on unanimo_holds (participant, expires) where expires is not null";
 
-/// Adds a hold, unless it exists. Returns whether it is new.
+/// Adds a hold, unless it exists. Returns whether it is new. Fails without the primary key, which a restore adds last.
 pub(super) fn insert(names: &Names, hold: &HoldId, operation: &[u8], time: Duration) -> String {
     let (participant, operation, expires) = (
         literal(&names.owner()),
@@ -32,7 +32,7 @@ pub(super) fn insert(names: &Names, hold: &HoldId, operation: &[u8], time: Durat
     );
     format!(
         "with added as (insert into {TABLE} values ({participant}, '{hold}', decode('{operation}', 'hex'), {expires}) \
-         on conflict do nothing returning 1) select exists (select from added)"
+         on conflict (participant, hold) do nothing returning 1) select exists (select from added)"
     )
 }
 

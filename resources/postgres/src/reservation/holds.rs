@@ -102,6 +102,7 @@ impl<R: Reservation<D::Connection>, D: Driver> Holds<R, D> {
             .sessions()
             .begin_hold(hold.placeholder_transaction())
             .await?;
+        let mut has_sent_commit = false;
         let voted = with_timeout(async {
             // Locks the hold's row before the service's rows, in the same order as `release_hold`, so that the two cannot deadlock.
             let added =
@@ -118,6 +119,7 @@ impl<R: Reservation<D::Connection>, D: Driver> Holds<R, D> {
                 }
             };
             if vote == Vote::Yes {
+                has_sent_commit = true;
                 commit_after_service(database.server(), &mut session, &hold_table::before_commit()).await?;
             }
             Ok(vote)
@@ -131,7 +133,11 @@ impl<R: Reservation<D::Connection>, D: Driver> Holds<R, D> {
             Err(Failure::Refused(reason) | Failure::Lost(reason)) => Vote::no(reason),
             Err(Failure::Unavailable(error)) => return Err(ResourceError::unavailable(error)),
         };
-        session.rollback().await?;
+        match has_sent_commit {
+            // A failed rollback leaves the outcome unknown: the refusal may have been the reply to an earlier statement.
+            true => session.rollback().await?,
+            false => session.rollback_or_kill(database.server()).await?,
+        }
         Ok(vote)
     }
 }
@@ -299,7 +305,7 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
             }
             Err(failure) => {
                 // If the rollback fails, the connection is closed, and the server rolls back.
-                let _ = session.rollback().await;
+                let _ = session.rollback_or_kill(self.database.server()).await;
                 Err(failure.into())
             }
         }

@@ -38,6 +38,34 @@ async fn an_operation_that_ends_its_transaction_itself_is_a_no() {
 }
 
 #[tokio::test]
+async fn a_later_operation_runs_only_while_the_sql_transaction_is_open() {
+    let world = World::new("later_operations").await;
+    let postgres = world.start().await;
+    let cases: [(&[&str], &str, bool); 4] = [
+        (&["commit"], "select 1", false),
+        (&["rollback"], "select 1", false),
+        (&["savepoint a", "select 1/0"], "rollback to savepoint a", true),
+        (&[], "set transaction isolation level serializable", true),
+    ];
+    for (number, (first, second, is_open)) in (1..).zip(cases) {
+        let id = transaction(number);
+        postgres
+            .prepare(id, Script::new(first).ignoring_errors().bytes())
+            .await
+            .unwrap();
+        let second = Script::new(&[second, "insert into seats values (1, 'a')"]);
+        let vote = postgres.extend(id, Bytes::new(), second.bytes()).await.unwrap();
+        postgres.abort(id, None).await.unwrap();
+        assert!(world.taken().await.is_empty(), "{first:?}");
+        match (is_open, vote) {
+            (true, Preparation::Yes { .. }) => {}
+            (false, Preparation::No { reason }) if reason.contains("ended its SQL transaction") => {}
+            (_, vote) => panic!("{first:?}: {vote:?}"),
+        }
+    }
+}
+
+#[tokio::test]
 async fn an_operation_that_commits_and_claims_read_only_is_a_no() {
     let world = World::new("claims_to_read").await;
     let postgres = world.start().await;

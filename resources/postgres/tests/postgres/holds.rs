@@ -193,3 +193,18 @@ async fn settling_a_lost_reservation_ends_the_promise_of_its_holds() {
     world.wait_until("select count(*) = 0 from unanimo_holds").await;
     assert_eq!(world.lamps().await, (0, 0));
 }
+
+#[tokio::test]
+async fn a_renewal_does_not_reserve_again_without_the_primary_key() {
+    let world = World::with_stock("holds_without_key").await;
+    let (holds, cart) = (world.reserving().await.holds().await.unwrap(), id("cart"));
+    assert!(try_hold(&holds, &cart, "lamp", HOUR).await);
+    let drop_key = "alter table unanimo_holds drop constraint unanimo_holds_pkey";
+    world.client.batch_execute(drop_key).await.unwrap();
+    let vote = holds.hold(&cart, take("lamp"), HOUR).await.unwrap();
+    assert!(
+        matches!(&vote, Vote::No { reason } if reason.contains("42P10")),
+        "{vote:?}"
+    );
+    assert_eq!(world.lamps().await, (19, 0));
+}

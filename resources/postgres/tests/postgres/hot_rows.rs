@@ -2,13 +2,13 @@
 
 use futures::future::join_all;
 use unanimo_client::{Decision, Operation};
-use unanimo_participant::{Bytes, ParticipantOptions};
+use unanimo_participant::{Bytes, ParticipantOptions, ResourceManager as _};
 use unanimo_postgres::PostgresOptions;
 
 use crate::cluster::{Shop, ShopOrder, sell, take_order};
 use crate::driver::Postgres;
 use crate::reservations::take_lamp;
-use crate::support::{Plan, Plans, Script, TIMEOUT, World, commit, no, yes};
+use crate::support::{Plan, Plans, Script, TIMEOUT, World, commit, no, transaction, yes};
 
 const ITEMS: usize = 7;
 const IN_STOCK: usize = 4;
@@ -173,4 +173,45 @@ async fn a_reservation_waits_for_a_backlog_of_decisions() {
     let sold: i32 = world.client.query_one(counted, &[]).await.unwrap().get(0);
     // One decision has the connection, and four may wait.
     assert!(sold >= 15, "{sold}");
+}
+
+#[tokio::test]
+async fn a_backlog_of_decisions_refuses_a_reservation_at_the_queue_deadline() {
+    let world = World::with_stock("backlog_deadline").await;
+    let mut options = world.options();
+    options.finishing_connections = 1;
+    let timeout = options.operation_timeout;
+    let manager = world.reserving_with(options).await;
+    let redo = yes(&manager, 0, take_lamp()).await;
+    // Polled only once, so the backlog stays.
+    let mut backlog = join_all((0..10).map(|_| manager.commit(transaction(0), redo.clone())));
+    assert!(futures::poll!(&mut backlog).is_pending());
+    tokio::time::pause();
+    let refused = tokio::time::timeout(timeout * 3 / 4, manager.prepare(transaction(1), take_lamp())).await;
+    let error = refused.unwrap().unwrap_err().to_string();
+    assert!(error.contains("backlog of decisions"), "{error}");
+}
+
+#[tokio::test]
+async fn a_timed_out_confirm_releases_its_locks() {
+    let world = World::with_stock("slow_confirm").await;
+    let manager = world.reserving().await;
+    let confirm = ["update stock set free = 0", "select pg_sleep(601)"];
+    let redo = yes(&manager, 1, Plan::new([&[], &confirm, &[]]).bytes()).await;
+    let expire = async {
+        world
+            .wait_until("select count(*) > 0 from pg_stat_activity where query = 'select pg_sleep(601)'")
+            .await;
+        tokio::time::pause();
+        tokio::time::advance(TIMEOUT).await;
+        tokio::time::resume();
+    };
+    let (committed, ()) = tokio::join!(manager.commit(transaction(1), redo), expire);
+    let error = committed.unwrap_err().to_string();
+    assert!(error.contains("confirm took longer"), "{error}");
+    world
+        .client
+        .batch_execute("select from stock for update nowait")
+        .await
+        .unwrap();
 }

@@ -1,12 +1,13 @@
 //! Operations whose connection is lost, and calls that are interrupted.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use unanimo_participant::{Bytes, ResourceError, ResourceManager as _};
-use unanimo_postgres::{BoxError, Vote};
+use unanimo_postgres::{BoxError, HoldId, Reservation, Vote};
 
-use crate::driver::{Connection, execute};
-use crate::support::{Script, TIMEOUT, World, commit, take_seat, transaction, vote, yes};
+use crate::driver::{Connection, Postgres, execute};
+use crate::support::{Script, TIMEOUT, World, commit, no, take_seat, transaction, vote, yes};
 
 #[tokio::test]
 async fn a_killed_idle_connection_does_not_fail_a_vote() {
@@ -124,4 +125,52 @@ async fn a_panicking_operation_leaves_no_locks() {
     let none =
         "select count(*) = 0 from pg_locks where relation = 'seats'::regclass and pid <> pg_backend_pid()";
     assert!(world.client.query_one(none, &[]).await.unwrap().get::<_, bool>(0));
+}
+
+/// A service that drops the future of a running query, as a timeout does, and refuses.
+struct QueryDropper(Arc<World>);
+
+impl Reservation<Connection> for QueryDropper {
+    type Operation = ();
+
+    async fn reserve(&self, sql: &mut Connection, (): &()) -> Result<Vote, BoxError> {
+        tokio::select! {
+            ended = execute(sql, "select pg_advisory_xact_lock(hashtext(current_schema::text))") => panic!("{ended:?}"),
+            () = self.0.wait_until(IS_WAITING) => Ok(Vote::no("too slow")),
+        }
+    }
+
+    async fn confirm(&self, _: &mut Connection, (): &()) -> Result<(), BoxError> {
+        unreachable!("nothing is reserved")
+    }
+
+    async fn cancel(&self, _: &mut Connection, (): &()) -> Result<(), BoxError> {
+        unreachable!("nothing is reserved")
+    }
+}
+
+#[tokio::test]
+async fn a_no_keeps_its_reason_and_ends_an_abandoned_query() {
+    let world = Arc::new(World::new("abandoned_query").await);
+    hold_preparing(&world).await;
+    let postgres = Postgres::connect_with(world.options()).await.unwrap();
+    let manager = postgres.reservation(QueryDropper(Arc::clone(&world)));
+    manager.prepared().await.unwrap();
+    let is_waiting = async || {
+        world
+            .client
+            .query_one(IS_WAITING, &[])
+            .await
+            .unwrap()
+            .get::<_, bool>(0)
+    };
+    let operation = Bytes::from("null");
+    assert_eq!(no(&manager, 1, operation.clone()).await, "too slow");
+    assert!(!is_waiting().await);
+    let (holds, cart) = (manager.holds().await.unwrap(), HoldId::new("cart").unwrap());
+    assert_eq!(
+        holds.hold(&cart, operation, TIMEOUT).await.unwrap(),
+        Vote::no("too slow")
+    );
+    assert!(!is_waiting().await);
 }
