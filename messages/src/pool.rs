@@ -251,15 +251,19 @@ pub(crate) async fn begin_read_committed(sql: &mut impl Connection) -> Result<()
         sql.execute("set transaction isolation level read committed", &[])
             .await?;
     }
-    limit_idle_time(sql, TIMEOUT).await
+    limit_server_waits(sql, TIMEOUT).await
 }
 
 /// Makes PostgreSQL roll back the open transaction once it has been idle for this long. TCP keepalive does not detect a paused process,
 /// and a service's own driver may not enable it. Does nothing on MariaDB, where the timeout is a setting of the session.
-pub(crate) async fn limit_idle_time(sql: &mut impl Connection, timeout: Duration) -> Result<(), BoxError> {
+///
+/// Also sets a lock timeout if there is none. Without a client check the server keeps waiting for a lock after the caller has closed the
+/// connection, so each retry would leave another session behind.
+pub(crate) async fn limit_server_waits(sql: &mut impl Connection, timeout: Duration) -> Result<(), BoxError> {
     if sql.dialect() == Dialect::Postgres {
         let milliseconds = i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX).to_string();
-        let set = "select set_config('idle_in_transaction_session_timeout', $1, true)";
+        let set = "select set_config('idle_in_transaction_session_timeout', $1, true), \
+                   set_config('lock_timeout', coalesce(nullif(current_setting('lock_timeout'), '0'), $1), true)";
         sql.execute(set, &[Value::Text(&milliseconds)]).await?;
     }
     Ok(())

@@ -18,7 +18,7 @@ use unanimo_core::error_chain;
 
 use crate::database::{Connection, Database};
 use crate::message::Message;
-use crate::pool::{TIMEOUT, limit_idle_time};
+use crate::pool::{TIMEOUT, limit_server_waits};
 use crate::sql::{BoxError, Dialect, Sql, Value};
 pub(crate) use duplicate_watch::watch_duplicates;
 pub use mark::Mark;
@@ -138,7 +138,7 @@ impl Inbox {
         message: &Message,
     ) -> Result<bool, BoxError> {
         connection.begin().await?;
-        limit_idle_time(&mut connection, TIMEOUT).await?;
+        limit_server_waits(&mut connection, TIMEOUT).await?;
         let is_new = self.mark(&mut connection, &message.into()).await?;
         if !is_new {
             // Commits, to wait until the mark is durable: the caller acknowledges the message next.
@@ -195,7 +195,7 @@ impl Inbox {
             }
             if needs_transaction {
                 connection.begin().await?;
-                limit_idle_time(connection, TIMEOUT).await?;
+                limit_server_waits(connection, TIMEOUT).await?;
             }
             connection.execute(wait, &[]).await?;
             match connection.execute(&table.truncate, &[]).await {

@@ -24,7 +24,7 @@ use crate::dead_letters::{command_ordering_key, excerpt, is_retry_requested};
 use crate::inbox::{Inbox, Mark};
 use crate::message::Message;
 use crate::outbox::MAX_PAYLOAD;
-use crate::pool::limit_idle_time;
+use crate::pool::limit_server_waits;
 use crate::sql::{BoxError, Dialect, Sql as _};
 
 /// After a deadlock MariaDB rolls back the whole transaction, but the step may ignore the error and continue. Without autocommit its next
@@ -86,7 +86,7 @@ impl<D: Database, S: Serialize + DeserializeOwned + Send + 'static> Worker<D, S>
             sql.execute(SAVEPOINT, &[]).await?;
         } else {
             sql.begin().await?;
-            limit_idle_time(&mut sql, self.step_timeout.saturating_add(STORE_TIMEOUT)).await?;
+            limit_server_waits(&mut sql, self.step_timeout.saturating_add(STORE_TIMEOUT)).await?;
         }
         Ok(sql)
     }

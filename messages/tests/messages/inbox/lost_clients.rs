@@ -31,7 +31,28 @@ async fn a_handler_on_postgresql_gets_a_default_idle_timeout() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_transactions_of_a_saga_idle_no_longer_than_their_callers_wait() {
-    let shop = Shop::start(World::new(Dialect::Postgres, "idle_saga").await).await;
+    let world = World::new(Dialect::Postgres, "idle_saga").await;
+    assert_eq!(read_saga_timeouts(world, IDLE_SECONDS).await, [30, 1030]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_transactions_of_a_saga_get_a_default_lock_timeout() {
+    let query = "select setting::bigint / 1000 from pg_settings where name = 'lock_timeout'";
+    for (name, own, expected) in [
+        ("default_lock_timeout", "0", [30, 1030]),
+        ("own_lock_timeout", "40s", [40, 40]),
+    ] {
+        let world = World::new(Dialect::Postgres, name).await;
+        world
+            .run(&format!("alter database {name} set lock_timeout = '{own}'"))
+            .await;
+        assert_eq!(read_saga_timeouts(world, query).await, expected);
+    }
+}
+
+/// The lowest and the highest result of the query in an operator's command and in the steps of a saga.
+async fn read_saga_timeouts(world: World, query: &str) -> Vec<i64> {
+    let shop = Shop::start(world).await;
     let wait = async |_: &mut CrashingSession, _: &mut Order| -> Result<Progress, BoxError> {
         Ok(Progress::Waiting)
     };
@@ -42,7 +63,7 @@ async fn the_transactions_of_a_saga_idle_no_longer_than_their_callers_wait() {
     assert!(shop.begin(&saga, "1").await);
     let record = format!(
         "create table timeouts (seconds bigint); \
-         create function note() returns trigger language plpgsql as $$ begin insert into timeouts {IDLE_SECONDS}; return null; end $$; \
+         create function note() returns trigger language plpgsql as $$ begin insert into timeouts {query}; return null; end $$; \
          create trigger note after insert on unanimo_outbox for each row execute function note(); \
          create trigger note after update on unanimo_sagas for each row execute function note()"
     );
@@ -55,13 +76,9 @@ async fn the_transactions_of_a_saga_idle_no_longer_than_their_callers_wait() {
     let process = shop.run(&saga, "orders", shop.database(), options);
     wait_for(&sagas, "1", Status::Compensated).await;
     process.abort();
-    // The operator's command, and the steps.
-    assert_eq!(
-        shop.world
-            .integers("select min(seconds), max(seconds) from timeouts")
-            .await,
-        [30, 1030]
-    );
+    shop.world
+        .integers("select min(seconds), max(seconds) from timeouts")
+        .await
 }
 
 #[tokio::test]

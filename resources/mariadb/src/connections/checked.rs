@@ -100,13 +100,17 @@ impl CheckedConnection {
     /// for the next statement, without sending it. Takes a round trip only if results may be unread.
     pub async fn drain(&mut self) -> Result<(), Error> {
         // An error that the driver has read ahead looks like one that the service has seen.
-        let is_drained = self.connection.last_ok_packet().is_some()
-            && QueryResult::<TextProtocol>::new(&mut self.connection).is_empty();
+        let is_drained = self.connection.last_ok_packet().is_some() && !self.has_unread_results();
         // The next statement reports an unusable connection.
         if is_drained || !self.is_usable() {
             return Ok(());
         }
         self.connection.ping().await
+    }
+
+    /// Whether rows or result sets are outstanding, so that their statement may still be running.
+    pub fn has_unread_results(&mut self) -> bool {
+        !QueryResult::<TextProtocol>::new(&mut self.connection).is_empty()
     }
 
     /// Whether a transaction is open, according to the last reply. None after an error.

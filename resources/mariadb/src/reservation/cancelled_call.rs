@@ -1,4 +1,4 @@
-//! Kills the connection of a cancelled call for a hold. Such calls run in request handlers, which are dropped when their client gives up.
+//! Kills the connection of a hold or a decision that times out or is cancelled, as a request handler is when its client gives up.
 //!
 //! The server does not notice a closed socket while it waits for a row lock. Abandoned sessions would keep their locks, and exceed the
 //! pool's limit until they fill the server.

@@ -3,6 +3,7 @@
 use unanimo_core::holds_of;
 use unanimo_participant::{ResourceError, TransactionId};
 
+use super::cancelled_call::kill_if_cancelled;
 use super::confirm_queue::BatchOutcome;
 use super::decision_statements::{LockedRow, RowState, key};
 use super::{Request, Reservation, Reservations};
@@ -59,7 +60,8 @@ impl<R: Reservation> Reservations<R> {
                 "it is committed and cannot be cancelled".to_owned(),
             )),
             _ if row.must_apply() => {
-                with_timeout(self.apply(&session, transaction, end, &row.operation)).await?
+                let applying = self.apply(&session, transaction, end, &row.operation);
+                kill_if_cancelled(&self.database, &session, applying).await?
             }
             _ => Ok(()),
         };

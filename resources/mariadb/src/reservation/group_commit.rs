@@ -13,6 +13,7 @@ use tokio::time::Instant;
 use unanimo_participant::{ParticipantId, ResourceError, TransactionId};
 
 use super::batch_admission::BatchAdmission;
+use super::cancelled_call::kill_if_cancelled;
 use super::confirm_queue::{BatchOutcome, ConfirmQueue, QueuedConfirm};
 use super::decision::End;
 use super::decision_statements::{BatchStatements, Columns, LockedRow, batch_keys};
@@ -115,7 +116,8 @@ impl<R: Reservation> Reservations<R> {
             .finish_reading(Start::EarlyWith(&statements.lock, &all))
             .await?;
         let mut batch = select_locked(batch, rows);
-        let mut committed = with_timeout(self.apply_batch(&session, &mut batch)).await?;
+        let applying = self.apply_batch(&session, &mut batch);
+        let mut committed = kill_if_cancelled(database, &session, applying).await?;
         if committed.is_ok() {
             committed = with_timeout(session.commit(&statements.confirm, keys(&batch))).await?;
         }

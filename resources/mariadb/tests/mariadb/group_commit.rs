@@ -378,6 +378,34 @@ async fn an_unread_error_does_not_replace_a_statement_of_the_next_confirm() {
 }
 
 #[tokio::test]
+async fn an_abandoned_confirm_is_killed_alone_and_in_a_batch() {
+    let blocked = "set statement innodb_lock_wait_timeout = 600 for update stock set free = 0";
+    let shop = Shop::start(
+        World::new("abandoned_confirm").await,
+        false,
+        &[&[blocked], &[blocked], &[blocked]],
+    )
+    .await;
+    let mut holder = shop.world.connect().await;
+    holder
+        .query_drop("start transaction; update stock set free = 1")
+        .await
+        .unwrap();
+    let until_running = async |count| {
+        let query =
+            format!("select count(*) = {count} from information_schema.processlist where info = '{blocked}'");
+        shop.world.wait_until(&query).await;
+    };
+    for numbers in [0..2, 2..3] {
+        tokio::select! {
+            outcomes = join_all(numbers.map(|number| shop.commit(number))) => panic!("{outcomes:?}"),
+            () = until_running(1) => {}
+        }
+        until_running(0).await;
+    }
+}
+
+#[tokio::test]
 async fn a_batch_that_loses_its_connection_is_confirmed_individually() {
     let kill = "if not @@lock_wait_timeout then kill connection_id(); end if";
     for shop in Shop::start_both("batch_killed", &[&[SELL, kill], &[SELL]]).await {

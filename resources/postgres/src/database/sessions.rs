@@ -22,12 +22,8 @@ use crate::journal::early_records::EarlyRecords;
 use crate::options::PostgresOptions;
 use crate::server::{Server, TIMEOUT};
 
-/// The session settings for applying decisions and for holds. After the lock timeout a decision is retried.
-const SETTINGS: SessionSettings = SessionSettings {
-    lock_timeout: Duration::from_secs(10),
-    idle_timeout: TIMEOUT,
-    checks_client: false,
-};
+/// The lock timeout of decisions and holds. A decision is then retried.
+const LOCK_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(crate) struct Sessions<D: Driver> {
     server: Arc<Server>,
@@ -46,9 +42,9 @@ pub(crate) struct Sessions<D: Driver> {
     holds: Pool<D>,
     /// Settings of the connections for operations.
     settings: SessionSettings,
-    /// Settings of the connections for holds. The server checks during a statement that the client is still connected, because the request
-    /// handler that takes a hold may be cancelled.
-    hold_settings: SessionSettings,
+    /// Settings of the connections for decisions and holds. The server checks during a statement that the client is still connected,
+    /// because a cancelled call would otherwise keep its locks.
+    local_commit_settings: SessionSettings,
     operation_timeout: Duration,
     /// The number for the `application_name` of the next connection.
     next_number: AtomicU32,
@@ -80,9 +76,10 @@ impl<D: Driver> Sessions<D> {
                 idle_timeout: options.idle_timeout,
                 checks_client: options.shares_journal && checks_client,
             },
-            hold_settings: SessionSettings {
+            local_commit_settings: SessionSettings {
+                lock_timeout: LOCK_TIMEOUT,
+                idle_timeout: TIMEOUT,
                 checks_client,
-                ..SETTINGS
             },
             operation_timeout: options.operation_timeout,
             next_number: AtomicU32::new(0),
@@ -220,25 +217,19 @@ impl<D: Driver> Sessions<D> {
         &self,
         transaction: TransactionId,
     ) -> Result<Session<D>, ResourceError> {
-        self.begin_on(&self.decisions, SETTINGS, transaction, None).await
+        self.begin_on(&self.decisions, transaction, None).await
     }
 
     /// Begins the SQL transaction that makes or releases a hold.
     pub(crate) async fn begin_hold(&self, placeholder: TransactionId) -> Result<Session<D>, ResourceError> {
-        self.begin_on(
-            &self.holds,
-            self.hold_settings,
-            placeholder,
-            self.failover.as_deref(),
-        )
-        .await
+        self.begin_on(&self.holds, placeholder, self.failover.as_deref())
+            .await
     }
 
     /// Begins an SQL transaction that ends with an ordinary commit, on a connection of this pool.
     async fn begin_on(
         &self,
         pool: &Pool<D>,
-        settings: SessionSettings,
         transaction: TransactionId,
         failover: Option<&FailoverCheck<D>>,
     ) -> Result<Session<D>, ResourceError> {
@@ -265,7 +256,9 @@ impl<D: Driver> Sessions<D> {
                     let set = D::run(&mut lease.connection, "set statement_timeout = 0").await;
                     set.map_err(Failure::of::<D>)?;
                 }
-                self.start(lease, settings, transaction).begin(None).await
+                self.start(lease, self.local_commit_settings, transaction)
+                    .begin(None)
+                    .await
             };
             match timeout(TIMEOUT, beginning)
                 .await

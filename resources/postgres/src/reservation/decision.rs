@@ -69,7 +69,7 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
         if must_apply(is_applied) {
             let applying = self.apply(&mut session, transaction, end, operation);
             let Ok(applied) = timeout(TIMEOUT, applying).await else {
-                // The server would not notice a closed connection during a statement, and would keep the locks.
+                // PostgreSQL 13 does not notice a closed connection during a statement, and would keep the locks.
                 session.rollback_or_kill(self.database.server()).await?;
                 let method = match end {
                     End::Confirm => "confirm",

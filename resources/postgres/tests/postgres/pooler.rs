@@ -291,3 +291,20 @@ async fn a_cancelled_hold_leaves_no_session_waiting_behind_a_pooler() {
     }
     world.wait_until(&waiting(0)).await;
 }
+
+#[tokio::test]
+async fn a_cancelled_confirm_ends_behind_a_pooler() {
+    let (_pooler, world) = Pooler::start("cancelled_confirm", "transaction").await;
+    let manager = world.reserving().await;
+    let slow = "select pg_sleep(602)";
+    let redo = yes(&manager, 1, Plan::new([&[], &[slow], &[]]).bytes()).await;
+    let until_running = async |count| {
+        let query = format!("select count(*) = {count} from pg_stat_activity where query = '{slow}'");
+        world.wait_until(&query).await;
+    };
+    tokio::select! {
+        committed = manager.commit(transaction(1), redo) => panic!("{committed:?}"),
+        () = until_running(1) => {}
+    }
+    until_running(0).await;
+}
