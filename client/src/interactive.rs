@@ -33,6 +33,8 @@ const ABORT_TIMEOUT: Duration = Duration::from_secs(5);
 /// participant that has joined, so [`commit`](Self::commit) knows the members. Their work is not visible to others before the
 /// commit.
 ///
+/// Calls to one participant have to be sequential: it refuses an operation while another one of the same transaction is running.
+///
 /// A call that fails or is cancelled may have joined some of its operations, and a retry would join them again. Unless the service
 /// guarantees otherwise, abort and begin a new transaction.
 ///
@@ -149,7 +151,7 @@ impl InteractiveTransaction {
     /// `timeout` has passed.
     ///
     /// If this future is dropped, the outcome is unknown. If the transaction is still undecided `timeout` later, it is aborted in the
-    /// background.
+    /// background, unless its deadline comes first.
     ///
     /// # Errors
     ///

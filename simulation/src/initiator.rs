@@ -162,7 +162,7 @@ impl World {
             _ => return,
         };
         self.send(me, Node::Coordinator(node), Message::Call { call, request });
-        self.wait(me, self.knobs.call_ms * MS, Timer::CallTimedOut { call });
+        self.set_timer(me, self.knobs.call_ms * MS, Timer::CallTimedOut { call });
     }
 
     /// The application's own call to a service.
@@ -189,7 +189,7 @@ impl World {
             watermark: None,
         };
         self.send(me, Node::Participant(member), message);
-        self.wait(me, self.knobs.call_ms * MS, Timer::CallTimedOut { call });
+        self.set_timer(me, self.knobs.call_ms * MS, Timer::CallTimedOut { call });
     }
 
     pub(crate) fn initiator_timer(&mut self, node_index: usize, timer: Timer) {
@@ -315,7 +315,7 @@ impl World {
         self.calls += 1;
         let call = self.calls;
         self.initiators[node_index].call = call;
-        self.wait(
+        self.set_timer(
             Node::Initiator(node_index as u16),
             backoff,
             Timer::CallNext { call },

@@ -207,6 +207,6 @@ mod tests {
         assert_eq!(admitted(CommandFailure::NoCertificate("TLS only")), 10);
         assert_eq!(admitted(CommandFailure::Forbidden("needs the role operator")), 10);
         assert_eq!(admitted(CommandFailure::Refused("no such node")), 10);
-        assert_eq!(admitted(CommandFailure::Unknown("the caller left")), 20);
+        assert_eq!(admitted(CommandFailure::Unknown("the call was cancelled")), 20);
     }
 }

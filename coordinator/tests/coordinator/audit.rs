@@ -156,7 +156,7 @@ async fn every_node_has_the_commands_of_operators_and_their_results() {
         let found = trail(&cluster, leader).await?;
         let has_left = |entry: &v1::AuditEntry| {
             let failure = entry.failure.as_deref().unwrap_or_default();
-            entry.command.starts_with("AddNode node=4") && failure.starts_with("the caller left")
+            entry.command.starts_with("AddNode node=4") && failure.starts_with("the call was cancelled")
         };
         found.iter().any(has_left).then_some(())
     })

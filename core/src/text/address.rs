@@ -132,7 +132,7 @@ fn parse(text: &str) -> Result<Address, Problem> {
         Some(bracketed) => bracketed
             .split_once(']')
             .filter(|(host, _)| is_ipv6(host))
-            .ok_or_else(|| Problem::BadHost(shortened(address)))?,
+            .ok_or_else(|| Problem::BadHost(truncate(address)))?,
         None if address.matches(':').count() > 1 => return Err(Problem::NoBrackets),
         None => address.split_at(address.find(':').unwrap_or(address.len())),
     };
@@ -141,11 +141,11 @@ fn parse(text: &str) -> Result<Address, Problem> {
         Some("") => return Err(Problem::NoPort),
         None if port.is_empty() => return Err(Problem::NoPort),
         Some(port) => port,
-        None => return Err(Problem::BadPort(shortened(port))),
+        None => return Err(Problem::BadPort(truncate(port))),
     };
     match port.parse() {
         Ok(port) if port != 0 => Ok(Address { host, port }),
-        Ok(_) | Err(_) => Err(Problem::BadPort(shortened(port))),
+        Ok(_) | Err(_) => Err(Problem::BadPort(truncate(port))),
     }
 }
 
@@ -154,7 +154,7 @@ fn without_scheme(text: &str) -> Result<&str, Problem> {
         None => Ok(text),
         Some((scheme, rest)) if scheme.eq_ignore_ascii_case("http") => Ok(rest),
         Some((scheme, _)) if scheme.eq_ignore_ascii_case("https") => Err(Problem::Https),
-        Some((scheme, _)) => Err(Problem::Scheme(shortened(scheme))),
+        Some((scheme, _)) => Err(Problem::Scheme(truncate(scheme))),
     }
 }
 
@@ -165,7 +165,7 @@ fn checked_host(host: &str) -> Result<String, Problem> {
     if is_ipv6(host) || (host.len() <= MAX_HOST_BYTES && has_name_characters(host)) {
         return Ok(host.to_owned());
     }
-    Err(Problem::BadHost(shortened(host)))
+    Err(Problem::BadHost(truncate(host)))
 }
 
 /// Whether this is an IPv6 address without brackets, optionally with a zone: `fe80::1%eth0`.
@@ -180,7 +180,7 @@ fn has_name_characters(name: &str) -> bool {
         .all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte))
 }
 
-fn shortened(text: &str) -> String {
+fn truncate(text: &str) -> String {
     text.chars().take(80).collect()
 }
 

@@ -113,9 +113,7 @@ impl FromStr for TransactionId {
     type Err = IdError;
 
     fn from_str(text: &str) -> Result<Self, IdError> {
-        let malformed = || IdError::NotAUuid {
-            text: shortened(text),
-        };
+        let malformed = || IdError::NotAUuid { text: truncate(text) };
         let text: &[u8; UUID_BYTES] = text.as_bytes().try_into().map_err(|_| malformed())?;
         let (mut bits, mut wrong) = (0, DASHES.iter().any(|dash| text[*dash] != b'-'));
         for group in GROUPS {
@@ -214,13 +212,13 @@ fn check_name(what: &'static str, name: &str) -> Result<(), IdError> {
     } else {
         Err(IdError::BadName {
             what,
-            name: shortened(name),
+            name: truncate(name),
         })
     }
 }
 
 /// Truncates a text for an error message, because received texts may be megabytes long.
-fn shortened(text: &str) -> String {
+fn truncate(text: &str) -> String {
     let kept: String = text.chars().take(MAX_NAME_BYTES + 16).collect();
     if kept.len() < text.len() {
         format!("{kept}…")

@@ -27,7 +27,7 @@ impl World {
             let term = node.replica.term;
             self.barrier(node_index, Continuation::Ready { term });
         }
-        self.wait(Node::Coordinator(node_index as u8), CHECK_INTERVAL, Timer::Check);
+        self.set_timer(Node::Coordinator(node_index as u8), CHECK_INTERVAL, Timer::Check);
     }
 
     pub(super) fn ready(&mut self, node_index: usize, term: u64) {
@@ -40,7 +40,7 @@ impl World {
         driver.time.become_leader(term, monotonic);
         let node = Node::Coordinator(node_index as u8);
         self.observer.record_event(&Event::Ready { node, term });
-        self.wait(node, 1, Timer::Tick { term });
+        self.set_timer(node, 1, Timer::Tick { term });
         self.sweep(node_index, term);
     }
 
@@ -77,7 +77,7 @@ impl World {
             self.resume(node_index, id, record);
         }
         if self.coordinators[node_index].driver.ready == Some(term) {
-            self.wait(Node::Coordinator(node_index as u8), delay, Timer::Sweep { term });
+            self.set_timer(Node::Coordinator(node_index as u8), delay, Timer::Sweep { term });
         }
     }
 }

@@ -55,7 +55,7 @@ impl World {
             self.propose(node_index, Some(Command::Advance(horizon)), Some(then));
         }
         self.drop_expired(node_index);
-        self.wait(me, self.knobs.tick_ms * MS, Timer::Tick { term });
+        self.set_timer(me, self.knobs.tick_ms * MS, Timer::Tick { term });
     }
 
     /// Proposes to drop all closed transactions and keys. The table keeps those that are still needed.

@@ -58,7 +58,7 @@ impl World {
         };
         driver.runs.insert(id, run);
         self.report_load(node_index);
-        self.wait(node, voting, Timer::Deadline { run: (id, number) });
+        self.set_timer(node, voting, Timer::Deadline { run: (id, number) });
         self.execute_transaction_effects(node_index, (id, number), effects);
     }
 
@@ -269,7 +269,7 @@ impl World {
             };
         }
         if !messages.is_empty() {
-            self.wait(me, self.knobs.attempt_ms * MS, Timer::Retry { run });
+            self.set_timer(me, self.knobs.attempt_ms * MS, Timer::Retry { run });
         }
         for (member, message) in messages {
             self.send(me, member, message);
@@ -296,7 +296,7 @@ impl World {
                     run,
                     TransactionInput::PromisesSuperseded { participants },
                 );
-                self.wait(Node::Coordinator(node_index as u8), left, Timer::Deadline { run });
+                self.set_timer(Node::Coordinator(node_index as u8), left, Timer::Deadline { run });
             }
             LogResult::Applied(CommandResult::Expired { .. }) => {
                 self.drop_run(node_index, run.0, RefusalReason::Expired)
@@ -360,7 +360,7 @@ impl World {
                 let delay = (INITIAL_BACKOFF_MS << call.attempts.min(10)).min(self.knobs.pause_max_ms);
                 call.due = call.due.min(self.now + delay * MS);
                 let run = (id, run.number);
-                return self.wait(
+                return self.set_timer(
                     Node::Coordinator(node_index as u8),
                     delay * MS,
                     Timer::Retry { run },

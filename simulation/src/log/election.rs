@@ -39,7 +39,7 @@ impl World {
     pub(crate) fn watch_for_leader(&mut self, node_index: usize) {
         self.note_leader_contact(node_index);
         let wait = self.coordinators[node_index].replica.election_at - self.now;
-        self.wait(Self::node(node_index), wait, Timer::Election);
+        self.set_timer(Self::node(node_index), wait, Timer::Election);
     }
 
     pub(crate) fn handle_election_timer(&mut self, node_index: usize) {
@@ -51,7 +51,7 @@ impl World {
         if self.incarnation(Self::node(node_index)).1 {
             let due = self.coordinators[node_index].replica.election_at;
             let wait = due.saturating_sub(self.now).max(self.knobs.heartbeat_ms * MS);
-            self.wait(Self::node(node_index), wait, Timer::Election);
+            self.set_timer(Self::node(node_index), wait, Timer::Election);
         }
     }
 
@@ -199,7 +199,7 @@ impl World {
             self.observer.sometimes(Sometimes::TwoLeadersAtOnce);
         }
         self.propose(node_index, None, None);
-        self.wait(node, self.knobs.heartbeat_ms * MS, Timer::Heartbeat { term });
+        self.set_timer(node, self.knobs.heartbeat_ms * MS, Timer::Heartbeat { term });
         self.check_leadership(node_index);
     }
 }

@@ -42,7 +42,7 @@ impl World {
         let node = Node::Coordinator(node_index as u8);
         if is_awaited {
             let timeout = self.knobs.propose_timeout_ms * MS;
-            self.wait(node, timeout, Timer::ProposalDue { term, index });
+            self.set_timer(node, timeout, Timer::ProposalDue { term, index });
         }
         if self.crash_point(node) {
             return;
@@ -82,7 +82,7 @@ impl World {
         let node = Node::Coordinator(node_index as u8);
         let range = (self.knobs.sync_min_us, self.knobs.sync_max_us);
         let duration = self.duration_at(node, "log sync", upto, range);
-        self.wait(node, duration, Timer::LogSynced { upto });
+        self.set_timer(node, duration, Timer::LogSynced { upto });
     }
 
     pub(crate) fn finish_log_sync(&mut self, node_index: usize, _: u64) {
@@ -173,7 +173,7 @@ impl World {
             self.send_entries(node_index, other);
         }
         let wait = self.knobs.heartbeat_ms * MS;
-        self.wait(
+        self.set_timer(
             Node::Coordinator(node_index as u8),
             wait,
             Timer::Heartbeat { term },
@@ -402,7 +402,7 @@ impl World {
         let node = Node::Coordinator(node_index as u8);
         let commit = replica.commit;
         let lag = self.duration_at(node, "lag", commit, (0, self.knobs.apply_lag_us));
-        self.wait(node, lag, Timer::Apply);
+        self.set_timer(node, lag, Timer::Apply);
     }
 
     pub(crate) fn apply_committed(&mut self, node_index: usize) {

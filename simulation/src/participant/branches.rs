@@ -92,7 +92,7 @@ impl World {
         self.record_phase_change(node_index, transaction, &from, &to);
         if let Some(deadline) = expires.filter(|_| joins) {
             let left = deadline.since(now).as_micros() as u64;
-            self.wait(me, left, Timer::JoinExpires { transaction });
+            self.set_timer(me, left, Timer::JoinExpires { transaction });
         }
         self.execute_branch_effects(node_index, transaction, effects);
         let is_up = self.incarnation(me).1;

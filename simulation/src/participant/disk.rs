@@ -52,7 +52,7 @@ impl World {
         let range = (self.knobs.sync_min_us, self.knobs.sync_max_us);
         let me = Node::Participant(node_index as u8);
         let duration = self.duration_at(me, "sync", upto, range);
-        self.wait(me, duration, Timer::Synced { upto });
+        self.set_timer(me, duration, Timer::Synced { upto });
     }
 
     pub(super) fn finish_sync(&mut self, node_index: usize, upto: u64) {

@@ -125,7 +125,7 @@ impl World {
         let (me, work) = (Node::Participant(at), Box::new(work));
         let range = (self.knobs.work_min_us, self.knobs.work_max_us);
         let duration = self.duration_at(me, "work", count, range);
-        self.wait(me, duration, Timer::WorkDone { transaction, work });
+        self.set_timer(me, duration, Timer::WorkDone { transaction, work });
     }
 
     pub(super) fn finish_resource_call(

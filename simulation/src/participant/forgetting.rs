@@ -24,7 +24,7 @@ impl World {
             self.write(node_index, record, true);
         }
         let delay = self.knobs.forget_pause_ms * MS;
-        self.wait(Node::Participant(node_index as u8), delay, Timer::Forget);
+        self.set_timer(Node::Participant(node_index as u8), delay, Timer::Forget);
     }
 
     pub(super) fn forget_closed(&mut self, node_index: usize, closed: DurableWatermark) {

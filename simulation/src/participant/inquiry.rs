@@ -35,7 +35,7 @@ impl World {
                 self.participants[node_index].inquiry = call;
             }
         }
-        self.wait(
+        self.set_timer(
             Node::Participant(node_index as u8),
             INQUIRY_INTERVAL,
             Timer::Inquire,

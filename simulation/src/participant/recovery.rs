@@ -180,7 +180,7 @@ impl World {
             registration: self.registration(node_index),
         };
         self.call_coordinator(node_index, CoordinatorRequest::Register(command, node.purpose()));
-        self.wait(
+        self.set_timer(
             Node::Participant(node_index as u8),
             interval_ms * MS,
             Timer::Register,

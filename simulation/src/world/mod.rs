@@ -117,7 +117,7 @@ impl World {
         world
     }
 
-    /// Generates ids from the initiators' clocks, some of which are wrong. Interactive transactions have ids from coordinators.
+    /// Generates ids from the initiators' clocks, with occasional clock skew. Interactive transactions have ids from coordinators.
     fn name_transactions(&mut self) {
         let schedule = Rc::clone(&self.schedule);
         for work in &schedule.works {
@@ -220,7 +220,7 @@ impl World {
     }
 
     /// Sets a timer of the node's current incarnation.
-    pub(crate) fn wait(&mut self, node: Node, duration: Time, timer: Timer) {
+    pub(crate) fn set_timer(&mut self, node: Node, duration: Time, timer: Timer) {
         let (incarnation, _) = self.incarnation(node);
         let at = self.now + duration;
         self.queue.put(

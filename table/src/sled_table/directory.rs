@@ -204,12 +204,12 @@ impl Directory {
 
     /// The path of the most recently set-aside directory.
     pub(crate) fn last_set_aside(&self) -> Result<Option<PathBuf>, TableError> {
-        Ok(self.last_aside_number()?.map(|number| self.aside(number)))
+        Ok(self.last_aside_number()?.map(|number| self.aside_path(number)))
     }
 
     /// Renames the directory to its next free `.damaged-<n>`, and returns that path.
     pub(crate) fn set_aside(&self, reason: &str) -> Result<PathBuf, TableError> {
-        let aside = self.aside(
+        let aside = self.aside_path(
             self.last_aside_number()?
                 .map_or(1, |number| number.saturating_add(1)),
         );
@@ -224,7 +224,7 @@ impl Directory {
         Ok(aside)
     }
 
-    fn aside(&self, number: u64) -> PathBuf {
+    fn aside_path(&self, number: u64) -> PathBuf {
         suffixed(&self.path, &format!("{ASIDE}{number}"))
     }
 
@@ -284,7 +284,7 @@ impl Directory {
     }
 
     /// The path of a directory that was set aside, given its name from the marker.
-    pub(crate) fn beside(&self, name: &str) -> PathBuf {
+    pub(crate) fn sibling_path(&self, name: &str) -> PathBuf {
         self.parent.join(name)
     }
 }

@@ -98,7 +98,7 @@ impl SledTable {
                 directory.check_readable()?;
                 match Store::open(&directory, &options) {
                     Ok(store) => {
-                        let set_aside = marker.replaces.map(|name| directory.beside(&name));
+                        let set_aside = marker.replaces.map(|name| directory.sibling_path(&name));
                         return Ok(OpenedTable {
                             table: Self::new(store, directory, &options),
                             set_aside,

@@ -90,7 +90,8 @@ impl Drop for RunningCommand {
         // A runtime that shuts down drops its tasks and spawns no new ones.
         let is_running = tokio::runtime::Handle::try_current().is_ok();
         if let Some((caller, command)) = self.command.take().filter(|_| is_running) {
-            let left = "the caller left before the result was known; the command may have taken effect";
+            let left =
+                "the call was cancelled before the result was known; the command may have taken effect";
             let failure = CommandFailure::Unknown(left);
             drop(self.driver.audit(caller, command, Some(failure)));
         }

@@ -73,10 +73,10 @@ pub(super) async fn read(deployment: &mut Deployment) -> Result<Books, BoxError>
     let count_unfinished = async || -> Result<[i64; 4], BoxError> {
         // The sequence of the queries matters: an order that commits between two of them is counted by the later one.
         Ok([
-            number(&orders, PREPARED).await?,
-            number(&payments, UNCHARGED).await?,
-            number(&orders, WITHOUT_MAIL).await?,
-            number(&stock, RESERVED).await?,
+            query_integer(&orders, PREPARED).await?,
+            query_integer(&payments, UNCHARGED).await?,
+            query_integer(&orders, WITHOUT_MAIL).await?,
+            query_integer(&stock, RESERVED).await?,
         ])
     };
     let has_ended = async || match count_unfinished().await {
@@ -109,7 +109,7 @@ pub(super) async fn read(deployment: &mut Deployment) -> Result<Books, BoxError>
     Ok(books)
 }
 
-async fn number(database: &impl Database, query: &'static str) -> Result<i64, BoxError> {
+async fn query_integer(database: &impl Database, query: &'static str) -> Result<i64, BoxError> {
     let rows = database.connect().await?.query(query, &[]).await?;
     Ok(rows.first().ok_or("the query returned no rows")?.integer(0))
 }

@@ -53,8 +53,8 @@ impl Fault for ManualRollback {
         random: &'a mut StdRng,
     ) -> BoxFuture<'a, Result<String, NemesisError>> {
         async move {
-            let member = with_prepared(cluster).choose(random).copied();
-            let member = member.ok_or_else(|| other("no participant prepares transactions"))?;
+            let member = preparing_participants(cluster).choose(random).copied();
+            let member = member.ok_or_else(|| to_nemesis_error("no participant prepares transactions"))?;
             let hold = HoldRequest {
                 commits: u32::MAX,
                 ..HoldRequest::default()
@@ -116,7 +116,7 @@ impl Fault for ManualRollback {
 }
 
 /// The participants that keep each prepared branch as a prepared transaction in their database, where an administrator can roll it back.
-fn with_prepared(cluster: &Cluster) -> Vec<Member> {
+fn preparing_participants(cluster: &Cluster) -> Vec<Member> {
     let prepares = |member: &Member| {
         let product = cluster.database(*member).map(Database::product);
         product == Some(Product::Postgres) || !cluster.has_shared_journal(*member)
@@ -204,14 +204,14 @@ fn branch(member: Member) -> Result<(ParticipantId, Operation), NemesisError> {
         action: Some(step::Action::Add(Add { delta: 1, floor: 0 })),
     };
     let operation = Operation::new(Steps { steps: vec![step] }.encode_to_vec());
-    Ok((member.to_string().parse().map_err(other)?, operation))
+    Ok((member.to_string().parse().map_err(to_nemesis_error)?, operation))
 }
 
 /// Submits a transaction whose only member is this participant. After the decision to commit, while the Commit message is held back, rolls
 /// the prepared branch back at the database server.
 async fn commit_and_roll_back(cluster: &mut Cluster, member: Member) -> Result<Tx, NemesisError> {
-    let name: ClusterId = CLUSTER.parse().map_err(other)?;
-    let client = cluster.client(name).map_err(other)?;
+    let name: ClusterId = CLUSTER.parse().map_err(to_nemesis_error)?;
+    let client = cluster.client(name).map_err(to_nemesis_error)?;
     let deadline = Instant::now() + SUBMIT_TIMEOUT;
     loop {
         let transaction = client.new_transaction();
@@ -219,11 +219,11 @@ async fn commit_and_roll_back(cluster: &mut Cluster, member: Member) -> Result<T
         match client
             .submit(transaction, branches, SUBMIT_TIMEOUT)
             .await
-            .map_err(other)?
+            .map_err(to_nemesis_error)?
         {
             Decision::Commit => {}
             Decision::Abort(reason) if Instant::now() > deadline => {
-                return Err(other(format!("{transaction} was aborted: {reason}")));
+                return Err(to_nemesis_error(format!("{transaction} was aborted: {reason}")));
             }
             // Retries, because the database server may temporarily lack a resource.
             Decision::Abort(_) => continue,
@@ -242,7 +242,7 @@ async fn commit_and_roll_back(cluster: &mut Cluster, member: Member) -> Result<T
         match is_lost? {
             true => return Ok(Tx(transaction)),
             false if Instant::now() > deadline => {
-                return Err(other(format!(
+                return Err(to_nemesis_error(format!(
                     "{member} committed {transaction} before the manual rollback"
                 )));
             }
@@ -251,6 +251,6 @@ async fn commit_and_roll_back(cluster: &mut Cluster, member: Member) -> Result<T
     }
 }
 
-fn other(error: impl std::fmt::Display) -> NemesisError {
+fn to_nemesis_error(error: impl std::fmt::Display) -> NemesisError {
     NemesisError::Other(error.to_string())
 }
