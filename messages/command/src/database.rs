@@ -23,7 +23,7 @@ impl DatabaseArguments {
     /// The options with which a relay of the service `source` connects.
     pub(crate) fn options(self, source: &str) -> Result<(Dialect, RelayOptions), BoxError> {
         let url = url(self.database, "database", "UNANIMO_DATABASE")?;
-        // Errors must not quote the URL, which may contain a password. PostgreSQL's parser quotes it if the scheme is unknown.
+        // Errors must not quote the URL, which may contain a password.
         let dialect = match url.split_once("://") {
             Some(("postgres" | "postgresql", _)) => Dialect::Postgres,
             Some(("mariadb" | "mysql", _)) => Dialect::MariaDb,
@@ -31,14 +31,6 @@ impl DatabaseArguments {
         };
         if dialect == Dialect::Postgres && self.issuers.is_some() {
             return Err("--issuers requires MariaDB: add sslrootcert=FILE to PostgreSQL's URL".into());
-        }
-        // If a password contains a question mark, MariaDB's parser takes the rest of it for an unknown setting, and quotes it.
-        let settings = url.split_once('?').map_or("", |(_, settings)| settings);
-        if dialect == Dialect::MariaDb && settings.contains('@') {
-            return Err(
-                "MariaDB's URL has an @ after a question mark: write %3F for a question mark in a password"
-                    .into(),
-            );
         }
         let mut options = RelayOptions::new(url, source);
         options.password_file = self.password_file;

@@ -26,6 +26,11 @@ pub enum ConnectError {
     /// The connection string is wrong.
     #[error("cannot parse the connection string: {}", error_chain(.0))]
     Url(#[from] mysql_async::UrlError),
+    /// The connection string cannot be parsed, probably because its password contains a question mark.
+    #[error(
+        "cannot parse the connection string, which has an @ after a question mark: write %3F for a question mark in a password"
+    )]
+    UnescapedPassword,
     /// The connection string has no database.
     #[error("the connection string names no database: mariadb://user@host/DATABASE")]
     NoDatabase,
@@ -71,7 +76,11 @@ pub(crate) fn parse(
         Some(rest) => format!("mysql:{rest}"),
         None => url.to_owned(),
     };
-    let opts = Opts::from_url(&url)?;
+    let opts = Opts::from_url(&url).map_err(|error| match url.split_once('?') {
+        // The driver's error would quote the rest of the password as an unknown setting.
+        Some((_, settings)) if settings.contains('@') => ConnectError::UnescapedPassword,
+        _ => error.into(),
+    })?;
     let database = opts.db_name().filter(|name| !name.is_empty());
     let database = database.ok_or(ConnectError::NoDatabase)?.to_owned();
     let tls = tls(&opts, &url, issuers)?;
@@ -157,5 +166,17 @@ impl MariaDb {
         let branches = Arc::new(XaBranches::new(Arc::new(database)));
         spawn_sweeps(&branches, self.options.sweep_pause);
         Ok(Xa::new(branches))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_password_with_a_question_mark_is_not_quoted() {
+        let error = error_chain(&parse("mariadb://a:12?secret@db/shop", None, None).err().unwrap());
+        assert!(!error.contains("secret") && error.contains("%3F"), "{error}");
+        assert!(parse("mariadb://a@localhost/shop?socket=/run/mariadb@shop", None, None).is_ok());
     }
 }

@@ -15,6 +15,11 @@ pub enum UrlError {
     /// The string is malformed, or has an unknown setting.
     #[error("cannot parse the connection string: {}", error_chain(.0))]
     Malformed(#[from] tokio_postgres::Error),
+    /// The string is a URL with another scheme, or with text before its scheme.
+    #[error(
+        "the connection string begins with neither postgres:// nor postgresql://; remove any quotes, spaces or driver name"
+    )]
+    Scheme,
     /// `sslmode` has an unknown value.
     #[error(
         "sslmode={value} in the connection string is not one of disable, allow, prefer, require, verify-ca, verify-full"
@@ -66,6 +71,8 @@ impl ConnectionString {
     pub(crate) fn parse(text: &str) -> Result<Self, UrlError> {
         let (rest, settings) = match text.split_once("://") {
             Some(("postgres" | "postgresql", _)) => split_url(text),
+            // The parser of pairs would quote the URL, with its password, as an unknown setting.
+            Some((scheme, _)) if !scheme.contains('=') => return Err(UrlError::Scheme),
             _ => split_pairs(text),
         };
         let mut config: Config = rest.parse()?;
@@ -457,6 +464,22 @@ mod tests {
         for bad in ["postgres://a@db/shop?sslcolour=red", "host", "host=db port=many"] {
             assert!(ConnectionString::parse(bad).is_err(), "{bad}");
         }
+    }
+
+    #[test]
+    fn a_url_with_another_scheme_is_not_quoted() {
+        for scheme in [
+            "postgresql+asyncpg",
+            "jdbc:postgresql",
+            " postgres",
+            "\"postgres",
+            "mariadb",
+        ] {
+            let url = format!("{scheme}://a:secret@db/shop?sslmode=require");
+            let error = error_chain(&ConnectionString::parse(&url).unwrap_err());
+            assert!(!error.contains("secret"), "{error}");
+        }
+        ConnectionString::parse("host=db password=a://b").unwrap();
     }
 
     #[test]
