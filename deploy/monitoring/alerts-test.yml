@@ -161,3 +161,39 @@ tests:
             exp_annotations:
               summary: Forced writes of a take up to 497ms.
               action: Transactions wait for the disks of a majority. Others may use this one, or it is failing.
+  # Databases fail under participants, relays and consumers: once, or without end.
+  - interval: 1m
+    input_series:
+      - {series: 'unanimo_postgres_failed_sweeps_total{participant="once"}', values: 0x7 1x5}
+      - {series: 'unanimo_postgres_failed_sweeps_total{participant="orders"}', values: 0+1x12}
+      - {series: 'unanimo_mariadb_failed_sweeps_total{participant="stock"}', values: 0+1x12}
+      - {series: 'unanimo_relay_failed_sessions_total{instance="once"}', values: 0x7 1x5}
+      - {series: 'unanimo_relay_failed_sessions_total{instance="orders"}', values: 0+1x12}
+      - {series: 'unanimo_consumer_stalled_messages{consumer="once"}', values: 0x9 1 0}
+      - {series: 'unanimo_consumer_stalled_messages{consumer="orders"}', values: 3x12}
+    alert_rule_test:
+      - alertname: UnanimoSweepFailing
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: warning, participant: orders}
+            exp_annotations:
+              summary: Participant orders cannot check its database, so lost and old promises may raise no alert.
+              action: Its log has the reason.
+          - exp_labels: {severity: warning, participant: stock}
+            exp_annotations:
+              summary: Participant stock cannot check its database, so lost and old promises may raise no alert.
+              action: Its log has the reason.
+      - alertname: UnanimoRelayFailing
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: page, instance: orders}
+            exp_annotations:
+              summary: The database sessions of a relay at orders keep failing, so messages may stay in the outbox.
+              action: Its log has the reason.
+      - alertname: UnanimoConsumerStalled
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: page, consumer: orders}
+            exp_annotations:
+              summary: Messages of the consumer orders wait for its database.
+              action: Its log has the reason.

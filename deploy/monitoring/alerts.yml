@@ -1,6 +1,6 @@
 # Alert rules for Prometheus: name this file in `rule_files`, and scrape the metrics port of every node and service.
 # Each alert says what to do; `severity: page` cannot wait until the morning. If one Prometheus watches several clusters, give their
-# targets the label `cluster`.
+# targets the label `cluster`. If you use only messages, and run no coordinators, delete UnanimoNoLeader.
 groups:
   - name: unanimo
     rules:
@@ -91,6 +91,13 @@ groups:
         annotations:
           summary: The database of {{ $labels.participant }} has lost or brought back {{ $value }} promises.
           action: See "Branches changed by hand" in docs/operations/runbook.md.
+      - alert: UnanimoSweepFailing
+        expr: increase(unanimo_postgres_failed_sweeps_total[3m]) > 0 or increase(unanimo_mariadb_failed_sweeps_total[3m]) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Participant {{ $labels.participant }} cannot check its database, so lost and old promises may raise no alert.
+          action: Its log has the reason.
       - alert: UnanimoRuleBroken
         expr: >-
           unanimo_coordinator_alarms_total > 0 or unanimo_participant_violations_total > 0 or
@@ -100,7 +107,7 @@ groups:
           summary: "{{ $labels.instance }} has seen a broken rule of the protocol, or a damaged journal."
           action: See "Alarms" in docs/operations/runbook.md before you restart anything.
       - alert: UnanimoOverloaded
-        # The range is shorter than `for`, here and in UnanimoDiskSlow: otherwise a short burst fires the alert minutes after its end.
+        # The range is shorter than `for`, here and in similar rules: otherwise a short burst fires the alert minutes after its end.
         expr: sum by (cluster, instance, call) (rate(unanimo_coordinator_refusals_total{reason="OVERLOADED"}[3m])) > 0
         for: 5m
         labels: {severity: warning}
@@ -147,12 +154,27 @@ groups:
           action: >-
             Start a relay. If one runs, it does not reach its database: its log has the reason.
             If the relays were removed or relabelled on purpose, silence this alert for a week.
+      - alert: UnanimoRelayFailing
+        expr: increase(unanimo_relay_failed_sessions_total[3m]) > 0
+        for: 5m
+        labels: {severity: page}
+        annotations:
+          summary: The database sessions of a relay at {{ $labels.instance }} keep failing, so messages may stay in the outbox.
+          action: Its log has the reason.
       - alert: UnanimoBrokerUnavailable
         expr: unanimo_relay_unavailable_topics > 0 or unanimo_consumer_broker_unavailable > 0
         for: 1m
         labels: {severity: page}
         annotations:
           summary: Messages wait at {{ $labels.instance }}, because the broker is unavailable or a queue is full.
+          action: Its log has the reason.
+      - alert: UnanimoConsumerStalled
+        # `for` exceeds a handler's attempts, because a message counts until it is settled.
+        expr: unanimo_consumer_stalled_messages > 0
+        for: 3m
+        labels: {severity: page}
+        annotations:
+          summary: Messages of the consumer {{ $labels.consumer }} wait for its database.
           action: Its log has the reason.
       - alert: UnanimoMessagesSetAside
         # No alert in the first 30 minutes, because the consumer retries the messages.

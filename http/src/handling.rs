@@ -26,6 +26,7 @@ use crate::identity::{CallerKey, Identity};
 use crate::options::IdempotencyOptions;
 use crate::refusal::Refusal;
 use crate::request_locks::RequestLocks;
+use crate::request_log::RequestLog;
 use crate::response::StoredResponse;
 use crate::store::{Claim, ClaimError, Store, roll_back, roll_back_failure};
 use crate::transaction::Loan;
@@ -36,6 +37,10 @@ const MAX_BACKOFF: Duration = Duration::from_millis(100);
 
 /// Minimum timeout for acquiring a database connection. Other requests usually release their connections within milliseconds.
 const CONNECTION_WAIT: Duration = Duration::from_secs(1);
+
+/// How long a response that is not stored waits for its rollback, which may be queued behind a statement that the handler has abandoned.
+/// The rollback continues and keeps its pool slot, because not every server notices a closed connection during a statement.
+const ROLLBACK_WAIT: Duration = Duration::from_secs(1);
 
 const CLEAN_UP_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -50,6 +55,7 @@ pub(crate) struct RequestHandler<D: Database> {
     /// Limits the requests in progress.
     in_flight: Semaphore,
     locks: RequestLocks,
+    log: RequestLog,
     early_timer: EarlyTimer,
     last_clean_up: Mutex<SystemInstant>,
 }
@@ -109,6 +115,7 @@ impl<D: Database> RequestHandler<D> {
             options,
             caller,
             locks: RequestLocks::default(),
+            log: RequestLog::default(),
             early_timer: EarlyTimer::default(),
             last_clean_up: Mutex::new(SystemInstant::now()),
         }
@@ -127,7 +134,10 @@ impl<D: Database> RequestHandler<D> {
     {
         let (mut parts, body) = request.into_parts();
         let key = CallerKey::of(&parts, &self.caller, self.options.requires_key)?;
-        let _permit = self.in_flight.try_acquire().map_err(|_| Refusal::Busy)?;
+        let Ok(_permit) = self.in_flight.try_acquire() else {
+            self.log.report_overload("in_flight");
+            return Err(Refusal::Busy.into());
+        };
         self.early_timer.keep();
         let content = self.receive(body).await?;
         let identity = Identity::new(key, &parts, &content);
@@ -153,8 +163,9 @@ impl<D: Database> RequestHandler<D> {
         let request = Request::from_parts(parts, Body::from(content));
         let (parts, content) = self.run(handler, request).await?;
         let Some(loan) = Arc::into_inner(loan) else {
-            tracing::error!(
-                "request rolled back: the handler kept its transaction; drop it before returning"
+            self.log.report_fault(
+                "request rolled back",
+                &"the handler kept its transaction; drop it before returning".into(),
             );
             return Err(Refusal::Failed.into());
         };
@@ -181,7 +192,7 @@ impl<D: Database> RequestHandler<D> {
         let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
         loop {
             let claim = self.store.claim(identity, connection_deadline).await;
-            let claim = claim.map_err(log_and_refuse)?;
+            let claim = claim.map_err(|error| self.log_and_refuse(&error))?;
             let delay = backoff.next_delay();
             if !matches!(claim, Claim::Held) || Instant::now() + delay > deadline {
                 return Ok(claim);
@@ -201,12 +212,17 @@ impl<D: Database> RequestHandler<D> {
         R: http_body::Body<Data = Bytes>,
         R::Error: Into<BoxError>,
     {
-        let called = pin!(AssertUnwindSafe(call(handler, request, self.options.max_response)).catch_unwind());
+        let called = pin!(
+            AssertUnwindSafe(call(handler, request, self.options.max_response, &self.log)).catch_unwind()
+        );
         match timeout(self.options.time_limit, called).await {
             Ok(Ok(answered)) => answered,
             // The panic hook has logged the panic.
             Ok(Err(_)) => Err(Refusal::Failed.into()),
-            Err(_) => Err(Refusal::TimedOut.into()),
+            Err(_) => {
+                self.log.report_timeout(self.options.time_limit);
+                Err(Refusal::TimedOut.into())
+            }
         }
     }
 
@@ -234,10 +250,11 @@ impl<D: Database> RequestHandler<D> {
                 }
             }
             End::Forget => {
-                match response.status().is_server_error() && loan.is_used() {
-                    true => roll_back_failure(loan.lease).await,
-                    false => roll_back(loan.lease).await,
-                }
+                let rolling_back = match response.status().is_server_error() && loan.is_used() {
+                    true => tokio::spawn(roll_back_failure(loan.lease)),
+                    false => tokio::spawn(roll_back(loan.lease)),
+                };
+                let _ = timeout(ROLLBACK_WAIT, rolling_back).await;
                 return Ok((response, None));
             }
         };
@@ -264,9 +281,9 @@ impl<D: Database> RequestHandler<D> {
             Ok(Claim::Answered(other)) => Ok(Some(other)),
             Ok(Claim::Granted(lease)) => {
                 roll_back(lease).await;
-                Err(log_and_refuse(error))
+                Err(self.log_and_refuse(&error))
             }
-            Ok(Claim::Held) | Err(_) => Err(log_and_refuse(error)),
+            Ok(Claim::Held) | Err(_) => Err(self.log_and_refuse(&error)),
         }
     }
 
@@ -293,30 +310,30 @@ impl<D: Database> RequestHandler<D> {
             }
         });
     }
-}
 
-fn log_and_refuse(error: BoxError) -> Refusal {
-    match error.downcast_ref() {
-        Some(ClaimError::EndedByHandler) => {
-            tracing::error!(
-                %error,
-                "response not stored; fix the handler: start_transaction and DDL also end its transaction"
-            );
-            Refusal::LostResponse
-        }
-        Some(ClaimError::Unreadable { source, .. }) => {
-            tracing::error!(error = error_chain(&*error), "cannot replay a stored response");
-            match source {
-                // During a rolling upgrade a retry may reach a newer process that can read this format.
-                CipherError::Format(_) => Refusal::Unavailable,
-                CipherError::Damaged | CipherError::Encryption => Refusal::LostResponse,
+    fn log_and_refuse(&self, error: &BoxError) -> Refusal {
+        match error.downcast_ref() {
+            Some(ClaimError::EndedByHandler) => {
+                let event = "response not stored; fix the handler: start_transaction and DDL also end its transaction";
+                self.log.report_fault(event, error);
+                Refusal::LostResponse
             }
-        }
-        Some(ClaimError::NoConnection) => Refusal::Busy,
-        None => {
-            let error = error_chain(&*error);
-            tracing::warn!(error, "database error in a request; the client must retry");
-            Refusal::Unavailable
+            Some(ClaimError::Unreadable { source, .. }) => {
+                self.log.report_fault("cannot replay a stored response", error);
+                match source {
+                    // During a rolling upgrade a retry may reach a newer process that can read this format.
+                    CipherError::Format(_) => Refusal::Unavailable,
+                    CipherError::Damaged | CipherError::Encryption => Refusal::LostResponse,
+                }
+            }
+            Some(ClaimError::NoConnection) => {
+                self.log.report_overload("connections");
+                Refusal::Busy
+            }
+            None => {
+                self.log.report_database_error(error);
+                Refusal::Unavailable
+            }
         }
     }
 }
@@ -326,6 +343,7 @@ async fn call<S, R>(
     mut handler: S,
     request: Request<Body>,
     limit: usize,
+    log: &RequestLog,
 ) -> Result<(response::Parts, Bytes), Failure<S::Error>>
 where
     S: Service<Request<Body>, Response = Response<R>>,
@@ -337,12 +355,14 @@ where
     match read(body, limit).await {
         Ok(content) => Ok((parts, content)),
         Err(error) => {
-            let refusal = match error.is::<LengthLimitError>() {
-                true => Refusal::LongResponse { limit },
-                false => Refusal::Failed,
+            let (refusal, error) = match error.is::<LengthLimitError>() {
+                true => (
+                    Refusal::LongResponse { limit },
+                    format!("it exceeds max_response, {limit} bytes").into(),
+                ),
+                false => (Refusal::Failed, error),
             };
-            let error = error_chain(&*error);
-            tracing::error!(limit, error, "request rolled back: cannot store its response");
+            log.report_fault("request rolled back: cannot store its response", &error);
             Err(refusal.into())
         }
     }

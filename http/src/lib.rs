@@ -16,6 +16,7 @@ mod layer;
 mod options;
 mod refusal;
 mod request_locks;
+mod request_log;
 mod response;
 mod schema;
 mod store;

@@ -9,6 +9,7 @@ use http::header::{
 use http::response::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode};
 use unanimo_messages::BoxError;
+use unanimo_messages::border::FailureLog;
 
 use crate::cipher::{Cipher, CipherError};
 use crate::identity::{Hash, Identity};
@@ -89,7 +90,10 @@ impl StoredResponse {
         let mut response = Response::new(Body::from(self.content.clone()));
         *response.status_mut() = self.status;
         *response.headers_mut() = self.read_headers().map_err(|error| {
-            tracing::error!(%error, "a stored response is damaged");
+            static LOG: FailureLog = FailureLog::new();
+            if let Some(omitted) = LOG.admit() {
+                tracing::error!(%error, omitted, "a stored response is damaged");
+            }
             Refusal::LostResponse
         })?;
         Ok(response)

@@ -12,7 +12,7 @@ use http::{Extensions, StatusCode};
 use thiserror::Error;
 use tokio::sync::{Mutex, OwnedMutexGuard};
 use unanimo_messages::Connection;
-use unanimo_messages::border::Lease;
+use unanimo_messages::border::{FailureLog, Lease};
 
 /// The SQL transaction of a request. The handler's changes are committed together with the response, or not at all.
 ///
@@ -108,7 +108,10 @@ impl<C: Connection, S: Sync> FromRequestParts<S> for Transaction<C> {
 impl IntoResponse for NoTransaction {
     /// Logs the error, which is a bug in the service's code, and builds the response.
     fn into_response(self) -> Response {
-        tracing::error!(error = %self, "a handler has no SQL transaction");
+        static LOG: FailureLog = FailureLog::new();
+        if let Some(omitted) = LOG.admit() {
+            tracing::error!(error = %self, omitted, "a handler has no SQL transaction");
+        }
         StatusCode::INTERNAL_SERVER_ERROR.into_response()
     }
 }

@@ -20,6 +20,7 @@ mod dead_letters;
     feature = "tokio-postgres"
 ))]
 mod drivers;
+mod gauge_share;
 mod headers;
 mod inbox;
 #[cfg(all(test, any(feature = "mariadb", feature = "postgres")))]
@@ -44,6 +45,8 @@ mod subscriber;
 /// For the project's other crates.
 #[doc(hidden)]
 pub mod border {
+    pub use unanimo_trace::FailureLog;
+
     pub use unanimo_core::trim_secret;
 
     pub use crate::dead_letters::to_micros;

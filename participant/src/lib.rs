@@ -120,7 +120,6 @@ mod coordinator_client;
 #[doc(hidden)]
 pub mod database;
 mod error;
-mod failure_log;
 mod heartbeats;
 mod lifecycle;
 mod metrics;

@@ -17,6 +17,7 @@ use unanimo_core::{Generation, Position};
 use unanimo_journal::RunningWriter;
 use unanimo_proto::identity::IdentityHeader;
 use unanimo_proto::transport::{Clock, Credentials};
+use unanimo_trace::FailureLog;
 
 use crate::backoff::Jitter;
 use crate::branch::{
@@ -60,6 +61,7 @@ struct Inner {
     commit_syncer: Arc<CommitSyncer>,
     recovery: Arc<BranchRecovery>,
     in_doubt: Arc<BranchesInDoubt>,
+    bad_context_log: FailureLog,
     lifecycle: Arc<Lifecycle>,
     counters: Arc<Counters>,
     jitter: Arc<Jitter>,

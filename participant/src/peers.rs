@@ -20,9 +20,9 @@ use unanimo_proto::v1::participant_client::ParticipantClient;
 use unanimo_proto::{
     AbortMessage, ParticipantAnswer, ParticipantReply, PrepareMessage, PrepareVote, describe,
 };
+use unanimo_trace::FailureLog;
 
 use self::peer_list::PeerList;
-use crate::failure_log::FailureLog;
 use crate::shared_journal::SharedState;
 
 /// Maximum number of cached channels. A full cache is cleared, because some channels lead to processes that have died.

@@ -18,6 +18,7 @@
 //! Attributes are ids and names, never payloads, keys or other content of callers.
 
 mod context;
+mod failure_log;
 #[cfg(not(feature = "otlp"))]
 mod passing;
 #[cfg(feature = "otlp")]
@@ -28,6 +29,8 @@ use std::fmt::Display;
 use std::pin::Pin;
 
 pub use context::TraceContext;
+#[doc(hidden)]
+pub use failure_log::FailureLog;
 #[cfg(not(feature = "otlp"))]
 pub use passing::Span;
 #[cfg(feature = "otlp")]

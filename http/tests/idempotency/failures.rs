@@ -96,6 +96,27 @@ async fn a_cancelled_statement_leaves_no_stale_reply() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_failure_response_does_not_wait_for_an_abandoned_statement() {
+    let shop = Shop::new(World::new(Dialect::Postgres, "abandoned_statement").await).await;
+    let process = shop.start(long_timeouts());
+    let mut rival = shop.world.connect().await;
+    rival.run("select pg_advisory_lock(1)").await.unwrap();
+    let abandoning = async {
+        let waiting = "select count(*) from pg_stat_activity where datname = current_database() and wait_event = 'advisory'";
+        shop.world.wait_for(1, waiting).await;
+        shop.resume.add_permits(1);
+        Instant::now()
+    };
+    let (answer, abandoned) = tokio::join!(send(&process, order(1, "abandon")), abandoning);
+    assert_eq!(answer.status, 504);
+    // Below the timeout of the rollback, and above a disk stall.
+    assert!(abandoned.elapsed() < Duration::from_secs(25));
+    drop(rival);
+    assert_eq!(send(&process, order(1, "abandon")).await.status, 201);
+    assert_eq!(shop.orders().await, [1, 1]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_error_in_an_unread_result_prevents_the_commit() {
     let shop = Shop::new(World::new(Dialect::MariaDb, "unread_result").await).await;
     let process = shop.start(long_timeouts());

@@ -10,6 +10,9 @@ mod failures;
 mod guarantees;
 mod interruptions;
 mod kills;
+#[path = "../../../messages/tests/brokers/log.rs"]
+mod log;
+mod logged_failures;
 #[allow(dead_code, reason = "brokers' tests cut connections without an outage")]
 #[path = "../../../messages/tests/brokers/network.rs"]
 mod network;

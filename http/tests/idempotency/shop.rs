@@ -169,6 +169,10 @@ async fn place(
             };
             sql.run(update).await.unwrap();
         }
+        "abandon" => tokio::select! {
+            ended = sql.run("select pg_advisory_xact_lock(1)") => panic!("{ended:?}"),
+            _ = shop.resume.acquire() => return StatusCode::GATEWAY_TIMEOUT.into_response(),
+        },
         "cut" | "cut-and-continue" => {
             // Cancels a statement before its reply arrives. On a busy machine the reply may arrive before the timeout is checked; then the
             // statement is retried.

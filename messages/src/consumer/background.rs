@@ -25,11 +25,15 @@ const CLEAN_UP_INTERVAL: Duration = Duration::from_secs(3600);
 /// Retries blocked keys until the consumer stops.
 pub(super) async fn run_retry_loop<D: Database>(work: Arc<Work<D>>) {
     let mut keys = JoinSet::new();
-    // Separate from `work.database`, whose calls may succeed meanwhile.
+    // Both are separate from `work.database`, whose calls may succeed meanwhile.
     let outage = Arc::new(Outage::new(
         work.inbox.consumer(),
         "cannot settle a dead letter; its key stays blocked, and the message is retried",
     ));
+    let claims = Outage::new(
+        work.inbox.consumer(),
+        "cannot claim blocked keys; their dead letters are not retried",
+    );
     let mut next_poll = Instant::now() + RETRY_INTERVAL;
     loop {
         select! {
@@ -48,7 +52,7 @@ pub(super) async fn run_retry_loop<D: Database>(work: Arc<Work<D>>) {
         let room = work.options.parallel.saturating_sub(keys.len());
         if room > 0 {
             let claimed = work.queue.claim(room).await;
-            for claim in work.database.note(claimed).unwrap_or_default() {
+            for claim in claims.note(claimed).unwrap_or_default() {
                 let (work, outage) = (Arc::clone(&work), Arc::clone(&outage));
                 keys.spawn(async move { outage.note(retry(&work, claim).await) });
             }

@@ -7,6 +7,7 @@ use metrics::{
     histogram,
 };
 
+use crate::gauge_share::GaugeShare;
 use crate::inbox::REPEATED;
 
 const HANDLED: &str = "unanimo_consumer_handled_total";
@@ -14,10 +15,20 @@ const FAILED: &str = "unanimo_consumer_failed_attempts_total";
 const SET_ASIDE: &str = "unanimo_consumer_set_aside_total";
 const AGE: &str = "unanimo_consumer_age_seconds";
 const BLOCKED: &str = "unanimo_consumer_blocked_keys";
+const STALLED: &str = "unanimo_consumer_stalled_messages";
 const UNAVAILABLE: &str = "unanimo_consumer_broker_unavailable";
 
 #[cfg(test)]
-const ALL: [&str; 7] = [HANDLED, REPEATED, FAILED, SET_ASIDE, AGE, BLOCKED, UNAVAILABLE];
+const ALL: [&str; 8] = [
+    HANDLED,
+    REPEATED,
+    FAILED,
+    SET_ASIDE,
+    AGE,
+    BLOCKED,
+    STALLED,
+    UNAVAILABLE,
+];
 
 pub(super) struct ConsumerMetrics {
     handled: Counter,
@@ -25,7 +36,8 @@ pub(super) struct ConsumerMetrics {
     set_aside: Counter,
     age: Histogram,
     blocked: Gauge,
-    unavailable: Gauge,
+    stalled: Gauge,
+    unavailable: GaugeShare,
 }
 
 impl ConsumerMetrics {
@@ -49,23 +61,27 @@ impl ConsumerMetrics {
             "Keys that are blocked by a dead letter, in all processes of the consumer. 0 after the consumer stops in this process."
         );
         describe_gauge!(
+            STALLED,
+            Unit::Count,
+            "Messages that wait because the database is unavailable, or does not store them as dead letters."
+        );
+        describe_gauge!(
             UNAVAILABLE,
             Unit::Count,
-            "1 while receiving from the broker fails."
+            "Consumers of this name and process that fail to receive from the broker."
         );
         let name = consumer.to_owned();
         // Created in advance, so that the metric is exported before the first duplicate.
         counter!(REPEATED, "consumer" => name.clone()).absolute(0);
-        let metrics = Self {
+        Self {
             handled: counter!(HANDLED, "consumer" => name.clone()),
             failed: counter!(FAILED, "consumer" => name.clone()),
             set_aside: counter!(SET_ASIDE, "consumer" => name.clone()),
             age: histogram!(AGE, "consumer" => name.clone()),
             blocked: gauge!(BLOCKED, "consumer" => name.clone()),
-            unavailable: gauge!(UNAVAILABLE, "consumer" => name),
-        };
-        metrics.set_unavailable(false);
-        metrics
+            stalled: gauge!(STALLED, "consumer" => name.clone()),
+            unavailable: GaugeShare::new(gauge!(UNAVAILABLE, "consumer" => name)),
+        }
     }
 
     /// Counts a handled message, and records its age.
@@ -85,20 +101,26 @@ impl ConsumerMetrics {
         self.set_aside.increment(1);
     }
 
+    /// Counts a message as stalled until the result is dropped.
+    pub(super) fn stall(&self) -> GaugeShare {
+        let share = GaugeShare::new(self.stalled.clone());
+        share.set(1);
+        share
+    }
+
     pub(super) fn set_blocked(&self, keys: u64) {
         self.blocked.set(keys as f64);
     }
 
     pub(super) fn set_unavailable(&self, is_unavailable: bool) {
-        self.unavailable.set(f64::from(u8::from(is_unavailable)));
+        self.unavailable.set(is_unavailable.into());
     }
 }
 
 impl Drop for ConsumerMetrics {
-    /// Resets the gauges, because the process may outlive its consumer, and the recorder would otherwise export the last values forever.
+    /// Resets `blocked`, because the process may outlive its consumer, and the recorder would otherwise export its last value forever.
     fn drop(&mut self) {
         self.set_blocked(0);
-        self.set_unavailable(false);
     }
 }
 

@@ -11,7 +11,7 @@ use tokio::sync::{Notify, Semaphore};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use unanimo_core::{causes, error_chain};
-use unanimo_trace::{Span, SpanKind, TraceContext};
+use unanimo_trace::{FailureLog, Span, SpanKind, TraceContext};
 
 use super::guard::guard;
 use super::metrics::ConsumerMetrics;
@@ -61,6 +61,9 @@ pub(super) struct Work<D: Database> {
     pub(super) room_needed: Notify,
     handler: Handler,
     running: Semaphore,
+    /// Rate limits for dead letters that are retried, and for those that need an operator.
+    warnings: FailureLog,
+    errors: FailureLog,
 }
 
 /// The result for a message in memory.
@@ -121,6 +124,8 @@ impl<D: Database> Work<D> {
             ),
             metrics: ConsumerMetrics::new(consumer),
             room_needed: Notify::new(),
+            warnings: FailureLog::default(),
+            errors: FailureLog::default(),
             handler,
             inbox,
         }
@@ -130,7 +135,7 @@ impl<D: Database> Work<D> {
     pub(super) async fn settle(&self, delivered: &MessageResult) -> Outcome {
         // The errors already logged for this message.
         let mut logged = Causes::default();
-        let mut last_error = None;
+        let (mut last_error, mut stall) = (None, None);
         for failures in 1.. {
             let settled = match self.try_to_settle(delivered, &mut logged, &mut last_error).await {
                 Ok(outcome) => self.database.note(Ok(outcome)),
@@ -147,6 +152,7 @@ impl<D: Database> Work<D> {
             if let Some(outcome) = settled {
                 return outcome;
             }
+            stall.get_or_insert_with(|| self.metrics.stall());
             let pause = self.options.backoff_after(failures).min(MAX_OUTAGE_BACKOFF);
             if !self.pause(pause).await {
                 break;
@@ -212,7 +218,12 @@ impl<D: Database> Work<D> {
                 Ok(message) => self.log_failure(message, &reason),
                 Err(unreadable) => {
                     let (consumer, id, topic) = (self.inbox.consumer(), &unreadable.id, &unreadable.topic);
-                    tracing::error!(%consumer, message = %id, %topic, %error, "message dead-lettered; `unanimo messages` shows it");
+                    if let Some(omitted) = self.errors.admit() {
+                        tracing::error!(
+                            %consumer, message = %id, %topic, %error, omitted,
+                            "message dead-lettered; `unanimo messages` shows it"
+                        );
+                    }
                 }
             }
         }
@@ -325,15 +336,22 @@ impl<D: Database> Work<D> {
 
     /// Logs why a message is a dead letter, and when it is retried.
     pub(super) fn log_failure(&self, message: &Message, reason: &Reason<'_>) {
+        let log = match reason.backoff {
+            Some(_) => &self.warnings,
+            None => &self.errors,
+        };
+        let Some(omitted) = log.admit() else {
+            return;
+        };
         let (consumer, id, key) = (self.inbox.consumer(), &message.id, &message.key);
         let (error, attempts) = (reason.error, reason.attempts);
         match reason.backoff {
             Some(backoff) => tracing::warn!(
-                %consumer, message = %id, %key, %error, attempts, pause = ?backoff,
+                %consumer, message = %id, %key, %error, attempts, omitted, pause = ?backoff,
                 "message failed; its key is blocked until a retry succeeds"
             ),
             None => tracing::error!(
-                %consumer, message = %id, %key, %error, attempts,
+                %consumer, message = %id, %key, %error, attempts, omitted,
                 "message needs an operator; its key is blocked until the message is retried or dropped with `unanimo messages`"
             ),
         }

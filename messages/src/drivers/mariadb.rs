@@ -108,7 +108,7 @@ impl Drop for MariaDbConnection {
     /// Kills the session if a statement may be running. The server does not notice a closed socket while it waits for a row lock, so
     /// abandoned sessions would keep their locks, and exhaust the server's connections.
     fn drop(&mut self) {
-        if (!self.connection.is_usable() || self.connection.has_unread_results())
+        if self.connection.may_be_running()
             && let Ok(runtime) = Handle::try_current()
         {
             let (connector, key) = (Arc::clone(&self.connector), self.key);

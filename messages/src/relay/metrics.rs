@@ -3,27 +3,30 @@
 use std::time::SystemTime;
 
 use metrics::{
-    Counter, Gauge, Histogram, Unit, counter, describe_counter, describe_gauge, describe_histogram, gauge,
-    histogram,
+    Counter, Histogram, Unit, counter, describe_counter, describe_gauge, describe_histogram, gauge, histogram,
 };
+
+use crate::gauge_share::GaugeShare;
 
 const ACTIVE: &str = "unanimo_relay_active";
 const CONFIRMED: &str = "unanimo_relay_confirmed_total";
 const REFUSED: &str = "unanimo_relay_refused_total";
+const FAILED: &str = "unanimo_relay_failed_sessions_total";
 const DELAY: &str = "unanimo_relay_delay_seconds";
 const UNAVAILABLE: &str = "unanimo_relay_unavailable_topics";
 const STOPPED: &str = "unanimo_relay_stopped_keys";
 
 #[cfg(test)]
-const ALL: [&str; 6] = [ACTIVE, CONFIRMED, REFUSED, DELAY, UNAVAILABLE, STOPPED];
+const ALL: [&str; 7] = [ACTIVE, CONFIRMED, REFUSED, FAILED, DELAY, UNAVAILABLE, STOPPED];
 
 pub(crate) struct RelayMetrics {
-    active: Gauge,
+    active: GaugeShare,
     confirmed: Counter,
     refused: Counter,
+    failed: Counter,
     delay: Histogram,
-    unavailable: Gauge,
-    stopped: Gauge,
+    unavailable: GaugeShare,
+    stopped: GaugeShare,
 }
 
 impl RelayMetrics {
@@ -31,13 +34,18 @@ impl RelayMetrics {
         describe_gauge!(
             ACTIVE,
             Unit::Count,
-            "1 while this relay works on the outbox, and 0 while it stands by."
+            "Relays of this process that work on their outbox, and do not stand by."
         );
         describe_counter!(CONFIRMED, Unit::Count, "Messages that the broker has confirmed.");
         describe_counter!(
             REFUSED,
             Unit::Count,
             "Messages that the broker has refused permanently."
+        );
+        describe_counter!(
+            FAILED,
+            Unit::Count,
+            "Database sessions of a relay that have failed or could not be opened."
         );
         describe_histogram!(
             DELAY,
@@ -50,22 +58,21 @@ impl RelayMetrics {
             "Topics whose messages wait because the broker is unavailable."
         );
         describe_gauge!(STOPPED, Unit::Count, "Keys whose messages wait for an operator.");
-        let metrics = Self {
-            active: gauge!(ACTIVE),
+        Self {
+            active: GaugeShare::new(gauge!(ACTIVE)),
             confirmed: counter!(CONFIRMED),
             refused: counter!(REFUSED),
+            failed: counter!(FAILED),
             delay: histogram!(DELAY),
-            unavailable: gauge!(UNAVAILABLE),
-            stopped: gauge!(STOPPED),
-        };
-        metrics.active.set(0.0);
-        metrics
+            unavailable: GaugeShare::new(gauge!(UNAVAILABLE)),
+            stopped: GaugeShare::new(gauge!(STOPPED)),
+        }
     }
 
     /// Sets whether this relay is active. If it is not, another relay may be active, so the gauges of unavailable topics and
     /// stopped keys are reset.
     pub(crate) fn set_active(&self, is_active: bool) {
-        self.active.set(f64::from(u8::from(is_active)));
+        self.active.set(is_active.into());
         if !is_active {
             self.set_unavailable(0);
             self.set_stopped(0);
@@ -82,12 +89,16 @@ impl RelayMetrics {
         self.refused.increment(1);
     }
 
+    pub(crate) fn count_failed_session(&self) {
+        self.failed.increment(1);
+    }
+
     pub(crate) fn set_unavailable(&self, topics: usize) {
-        self.unavailable.set(topics as f64);
+        self.unavailable.set(topics as u64);
     }
 
     pub(crate) fn set_stopped(&self, keys: u64) {
-        self.stopped.set(keys as f64);
+        self.stopped.set(keys);
     }
 }
 
@@ -109,6 +120,20 @@ mod tests {
         let values = recorder.snapshotter().snapshot().into_vec().into_iter();
         let mut gauges = values.filter(|(.., value)| matches!(value, DebugValue::Gauge(_)));
         assert!(gauges.all(|(.., value)| value == DebugValue::Gauge(0.0_f64.into())));
+    }
+
+    #[test]
+    fn a_second_relay_does_not_overwrite_the_gauges_of_the_first() {
+        let recorder = DebuggingRecorder::new();
+        let _here = ::metrics::set_default_local_recorder(&recorder);
+        let first = RelayMetrics::new();
+        first.set_active(true);
+        first.set_unavailable(1);
+        first.set_stopped(1);
+        RelayMetrics::new().set_active(false);
+        let values = recorder.snapshotter().snapshot().into_vec().into_iter();
+        let ones = values.filter(|(.., value)| *value == DebugValue::Gauge(1.0_f64.into()));
+        assert_eq!(ones.count(), 3);
     }
 
     #[test]

@@ -156,6 +156,7 @@ async fn run_sessions<D: OutboxDatabase>(relay: RelayTask<D>, mut stop: watch::R
             Ok(Err(error)) => error,
             Err(panicked) => panicked.into(),
         };
+        relay.metrics.count_failed_session();
         // Uses the time of the database's last reply, not the session's duration: the session may have hung on a single call.
         if *relay.answered_at.borrow() > begun + MAX_BACKOFF {
             backoff.reset();
@@ -199,6 +200,7 @@ impl<D: OutboxDatabase> RelayTask<D> {
 
 #[cfg(test)]
 mod tests {
+    use metrics_util::debugging::{DebugValue, DebuggingRecorder};
     use tokio::time::sleep;
 
     use super::*;
@@ -226,12 +228,21 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn an_outage_of_the_database_is_logged_once_even_if_each_attempt_is_slow() {
         log::start();
+        let recorder = DebuggingRecorder::new();
+        let _here = ::metrics::set_default_local_recorder(&recorder);
         let begun = Instant::now();
         let relay = Relay::run(FreezingDatabase { begun }, Arc::new(NullPublisher), 1);
         for outages in [1, 2] {
             sleep(Duration::from_secs(600)).await;
             let lines = log::lines(&["relay session failed", "the freezing database"]);
             assert_eq!(lines, outages);
+            // Unlike the log, the counter shows that the outage lasts.
+            let mut values = recorder.snapshotter().snapshot().into_vec().into_iter();
+            let failed = values.find(|(key, ..)| key.key().name() == "unanimo_relay_failed_sessions_total");
+            assert!(
+                matches!(failed, Some((.., DebugValue::Counter(10..)))),
+                "{failed:?}"
+            );
         }
         relay.stop().await;
     }

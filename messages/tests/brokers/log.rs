@@ -2,6 +2,7 @@
 
 use std::io;
 use std::sync::{LazyLock, Mutex};
+use std::time::Instant;
 
 static TEXT: Mutex<Vec<u8>> = Mutex::new(Vec::new());
 
@@ -37,4 +38,15 @@ pub(crate) fn lines(parts: &[&str]) -> usize {
     text.lines()
         .filter(|line| parts.iter().all(|part| line.contains(part)))
         .count()
+}
+
+/// Checks that lines with these texts exist, and at most ten for each ten seconds since `begun`.
+#[allow(dead_code, reason = "several crates share this module")]
+pub(crate) fn assert_rate_limited(parts: &[&str], begun: Instant) {
+    let found = lines(parts) as u64;
+    let windows = 1 + begun.elapsed().as_secs() / 10;
+    assert!(
+        (1..=10 * windows).contains(&found),
+        "{found} lines with {parts:?}"
+    );
 }

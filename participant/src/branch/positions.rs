@@ -30,14 +30,16 @@ impl JournalPositions {
 
     /// The current generation, and a durable position of the journal.
     pub(super) fn start(&self) -> Witness {
-        self.shared.as_ref().map_or(self.start, |shared| shared.reached())
+        self.shared
+            .as_ref()
+            .map_or(self.start, |shared| shared.current_witness())
     }
 
     /// The witness of an acknowledged Commit (R11).
-    pub(super) fn reached(&self) -> Option<Witness> {
+    pub(super) fn commit_witness(&self) -> Option<Witness> {
         let is_registered = self.lifecycle.is_registered();
         if let Some(shared) = &self.shared {
-            return is_registered.then(|| shared.reached());
+            return is_registered.then(|| shared.current_witness());
         }
         let durable = Position(self.store.durable().get());
         commit_witness(is_registered, self.start.generation, durable)

@@ -82,8 +82,8 @@ impl MessageRouter {
 
     /// The witness (generation and journal position) to send with the acknowledgement of a commit. The cluster may forget the decision
     /// after the acknowledgement, so it needs the position to detect an older copy of the journal (R7, R11).
-    pub(crate) fn reached(&self, acknowledgement: Acknowledgement) -> Result<Witness, Refusal> {
-        let current = self.positions.reached();
+    pub(crate) fn commit_witness(&self, acknowledgement: Acknowledgement) -> Result<Witness, Refusal> {
+        let current = self.positions.commit_witness();
         current
             .map(|current| acknowledgement.synced_at.unwrap_or(current))
             .ok_or(Refusal::Unconfirmed)

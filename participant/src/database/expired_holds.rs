@@ -8,9 +8,9 @@ use tokio::sync::Mutex;
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, timeout};
 use unanimo_core::{BUSY, HoldId, ParticipantId};
+use unanimo_trace::FailureLog;
 
 use crate::ResourceError;
-use crate::failure_log::FailureLog;
 
 /// Maximum number of holds that one query returns, besides those whose release has failed.
 const PAGE: usize = 10_000;

@@ -14,6 +14,7 @@ use unanimo_core::table::Witness;
 use unanimo_journal::RunningWriter;
 use unanimo_proto::identity::{Caller, IdentityHeader};
 use unanimo_proto::transport::{Credentials, PlainText, TlsConnector};
+use unanimo_trace::FailureLog;
 
 use super::{Inner, Participant};
 use crate::background::spawn_tasks;
@@ -268,6 +269,7 @@ impl Assembly {
             heartbeats,
             binding: dependencies.binding,
             in_doubt: dependencies.in_doubt,
+            bad_context_log: FailureLog::default(),
             lifecycle: self.lifecycle,
             counters: dependencies.counters,
             jitter: self.jitter,

@@ -98,7 +98,9 @@ impl Participant {
     fn count_bad_context(&self, error: &BadContext) {
         self.inner.counters.bad_contexts.increment();
         self.inner.counters.metrics.bad_context(error);
-        tracing::warn!(participant = %self.inner.options.name, %error, "call refused: invalid transaction context");
+        if let Some(omitted) = self.inner.bad_context_log.admit() {
+            tracing::warn!(participant = %self.inner.options.name, %error, omitted, "call refused: invalid transaction context");
+        }
     }
 
     /// The report about a branch for a reply's metadata.

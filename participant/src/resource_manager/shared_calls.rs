@@ -8,8 +8,8 @@ use unanimo_core::table::{ClusterIdentity, Witness};
 use unanimo_core::{Generation, TransactionId};
 use unanimo_proto::identity::IdentityHeader;
 use unanimo_proto::transport::Clock;
+use unanimo_trace::FailureLog;
 
-use crate::failure_log::FailureLog;
 use crate::lifecycle::Lifecycle;
 use crate::peers::Peers;
 use crate::shared_journal::{SharedJournal, SharedState};
@@ -70,7 +70,7 @@ impl SharedCalls {
     }
 
     /// The current generation, and a position that covers all acknowledged commits.
-    pub(crate) fn reached(&self) -> Witness {
+    pub(crate) fn current_witness(&self) -> Witness {
         self.progress().reached
     }
 
@@ -122,7 +122,7 @@ impl SharedCalls {
     }
 
     pub(crate) fn generation(&self) -> Generation {
-        self.reached().generation
+        self.current_witness().generation
     }
 
     /// Calls [`SharedJournal::sync`], and notes the position.

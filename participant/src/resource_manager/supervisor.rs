@@ -10,10 +10,10 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use unanimo_core::participant::Backoff;
 use unanimo_core::{BUSY, TransactionId, error_chain};
+use unanimo_trace::FailureLog;
 
 use crate::backoff::Jitter;
 use crate::blocking::run_blocking;
-use crate::failure_log::FailureLog;
 use crate::lifecycle::Lifecycle;
 use crate::resource_error::LostPromise;
 use crate::statistics::Counters;

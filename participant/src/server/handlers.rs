@@ -125,7 +125,7 @@ impl EndpointHandlers {
             }
             ParticipantMessage::Commit(message) => {
                 let committed = |this: &Self, acknowledgement| {
-                    let reached = Some(this.router.reached(acknowledgement)?);
+                    let reached = Some(this.router.commit_witness(acknowledgement)?);
                     Ok(ParticipantReply::Committed { reached })
                 };
                 let span = self.span("Participant/Commit", trace, message.transaction);
@@ -196,7 +196,7 @@ impl EndpointHandlers {
             let acknowledgement = self
                 .ask_and_wait(|handle| self.begin_commit(&message, handle))
                 .await?;
-            let reached = self.router.reached(acknowledgement)?;
+            let reached = self.router.commit_witness(acknowledgement)?;
             Ok(v1::CommitReply {
                 cluster: self.options.cluster.as_str().into(),
                 transaction: message.transaction.into(),

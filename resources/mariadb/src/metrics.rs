@@ -3,17 +3,18 @@
 
 use std::time::Duration;
 
-use metrics::{Gauge, Unit, counter, describe_counter, describe_gauge, gauge};
+use metrics::{Counter, Gauge, Unit, counter, describe_counter, describe_gauge, gauge};
 use unanimo_participant::{ParticipantId, ResourceError};
 
 const PROMISES: &str = "unanimo_mariadb_promises";
 const OLDEST: &str = "unanimo_mariadb_oldest_promise_seconds";
 const LOST: &str = "unanimo_mariadb_lost_promises";
 const REAPPEARED: &str = "unanimo_mariadb_reappeared_transactions";
+const FAILED_SWEEPS: &str = "unanimo_mariadb_failed_sweeps_total";
 const GROUP_COMMITS: &str = "unanimo_mariadb_group_commits_total";
 
 #[cfg(test)]
-const ALL: [&str; 5] = [PROMISES, OLDEST, LOST, REAPPEARED, GROUP_COMMITS];
+const ALL: [&str; 6] = [PROMISES, OLDEST, LOST, REAPPEARED, FAILED_SWEEPS, GROUP_COMMITS];
 
 /// The metrics of one participant.
 pub(crate) struct Metrics {
@@ -21,6 +22,7 @@ pub(crate) struct Metrics {
     oldest: Gauge,
     lost: Gauge,
     reappeared: Gauge,
+    failed_sweeps: Counter,
 }
 
 impl Metrics {
@@ -50,16 +52,26 @@ impl Metrics {
             Unit::Count,
             "Batches of confirms, by result. The confirms of a failed batch run again individually."
         );
+        describe_counter!(
+            FAILED_SWEEPS,
+            Unit::Count,
+            "Failed checks of the promises. The gauges keep their last values."
+        );
         let name = participant.to_string();
         let metrics = Self {
             promises: gauge!(PROMISES, "participant" => name.clone()),
             oldest: gauge!(OLDEST, "participant" => name.clone()),
             lost: gauge!(LOST, "participant" => name.clone()),
-            reappeared: gauge!(REAPPEARED, "participant" => name),
+            reappeared: gauge!(REAPPEARED, "participant" => name.clone()),
+            failed_sweeps: counter!(FAILED_SWEEPS, "participant" => name),
         };
         metrics.lost.set(0.0);
         metrics.reappeared.set(0.0);
         metrics
+    }
+
+    pub(crate) fn count_failed_sweep(&self) {
+        self.failed_sweeps.increment(1);
     }
 
     #[allow(

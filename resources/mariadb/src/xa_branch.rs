@@ -66,19 +66,23 @@ impl XaBranches {
         };
         let voted = timeout_at(deadline, session.lend(transaction, operation)).await;
         let refused = match voted.map_err(|_| self.database.operation_timed_out())? {
+            Ok(Vote::ReadOnly) if is_first => {
+                self.roll_back_open(transaction, session).await?;
+                call.finish(None);
+                return Ok(Preparation::ReadOnly);
+            }
+            // The branch cannot commit, and would keep its locks until the next operation or the vote.
+            Ok(Vote::Yes | Vote::ReadOnly) if session.may_be_running() => Failure::Busy(
+                "the operation cancelled a statement in flight, or lost its connection".to_owned(),
+            ),
             Ok(Vote::Yes) => {
                 call.finish(Some(Branch::Open(session)));
                 let redo = Redo::Prepared(self.database.names().incarnation).to_bytes();
                 return Ok(Preparation::Yes { redo });
             }
             // Does not roll back, because earlier operations of the branch may have made changes.
-            Ok(Vote::ReadOnly) if !is_first => {
-                call.finish(Some(Branch::Open(session)));
-                return Ok(Preparation::ReadOnly);
-            }
             Ok(Vote::ReadOnly) => {
-                self.roll_back_open(transaction, session).await?;
-                call.finish(None);
+                call.finish(Some(Branch::Open(session)));
                 return Ok(Preparation::ReadOnly);
             }
             Ok(Vote::No { reason }) => Failure::Refused(reason),

@@ -3,16 +3,17 @@
 
 use std::time::Duration;
 
-use metrics::{Gauge, Unit, describe_gauge, gauge};
+use metrics::{Counter, Gauge, Unit, counter, describe_counter, describe_gauge, gauge};
 use unanimo_participant::ParticipantId;
 
 const PREPARED: &str = "unanimo_postgres_prepared_transactions";
 const OLDEST: &str = "unanimo_postgres_oldest_prepared_seconds";
 const LOST: &str = "unanimo_postgres_lost_promises";
 const REAPPEARED: &str = "unanimo_postgres_reappeared_transactions";
+const FAILED_SWEEPS: &str = "unanimo_postgres_failed_sweeps_total";
 
 #[cfg(test)]
-const ALL: [&str; 4] = [PREPARED, OLDEST, LOST, REAPPEARED];
+const ALL: [&str; 5] = [PREPARED, OLDEST, LOST, REAPPEARED, FAILED_SWEEPS];
 
 /// The metrics of one participant.
 pub(crate) struct Metrics {
@@ -20,6 +21,7 @@ pub(crate) struct Metrics {
     oldest: Gauge,
     lost: Gauge,
     reappeared: Gauge,
+    failed_sweeps: Counter,
 }
 
 impl Metrics {
@@ -44,16 +46,26 @@ impl Metrics {
             Unit::Count,
             "Orphaned prepared transactions or reservations. Anything but zero is an alarm."
         );
+        describe_counter!(
+            FAILED_SWEEPS,
+            Unit::Count,
+            "Failed checks of the promises. The gauges keep their last values."
+        );
         let name = participant.to_string();
         let metrics = Self {
             prepared: gauge!(PREPARED, "participant" => name.clone()),
             oldest: gauge!(OLDEST, "participant" => name.clone()),
             lost: gauge!(LOST, "participant" => name.clone()),
-            reappeared: gauge!(REAPPEARED, "participant" => name),
+            reappeared: gauge!(REAPPEARED, "participant" => name.clone()),
+            failed_sweeps: counter!(FAILED_SWEEPS, "participant" => name),
         };
         metrics.lost.set(0.0);
         metrics.reappeared.set(0.0);
         metrics
+    }
+
+    pub(crate) fn count_failed_sweep(&self) {
+        self.failed_sweeps.increment(1);
     }
 
     #[allow(

@@ -61,3 +61,32 @@ async fn metrics_count_messages_by_outcome() {
     .await;
     running.abort();
 }
+
+#[tokio::test]
+async fn a_message_counts_as_stalled_while_its_database_fails() {
+    let metrics = TestMetrics::start();
+    let world = World::new(Dialect::Postgres, "stalled").await;
+    world
+        .run("alter table unanimo_dead_letters add constraint broken check (false)")
+        .await;
+    let broker = Broker::default();
+    broker.send([message(1, 1)]);
+    let consumer =
+        Consumer::new(Inbox::new("billing"), broker.subscribe(), world.database.clone()).options(quick());
+    let handler = async |_: Message| -> Result<(), BoxError> { Err("there is no customer 1".into()) };
+    let running = tokio::spawn(consumer.run(handler, pending()));
+
+    // A snapshot resets the gauge, so it shows the change since the previous one.
+    let change = || {
+        metrics
+            .gauges()
+            .remove("unanimo_consumer_stalled_messages{consumer=billing}")
+    };
+    wait_until("the stall", async || change() == Some(1.0)).await;
+    world
+        .run("alter table unanimo_dead_letters drop constraint broken")
+        .await;
+    broker.until_empty().await;
+    assert_eq!(change(), Some(-1.0));
+    running.abort();
+}

@@ -3,7 +3,7 @@
 use std::future::pending;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use tokio::sync::Semaphore;
 use unanimo_messages::{
@@ -322,5 +322,56 @@ async fn a_message_that_cannot_be_set_aside_is_logged_once() {
         .run("alter table hidden rename to unanimo_dead_letters")
         .await;
     broker.until_empty().await;
+    running.abort();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_log_of_dead_letters_is_rate_limited() {
+    log::start();
+    let world = World::new(Dialect::Postgres, "flooding").await;
+    let (broker, begun) = (Broker::default(), Instant::now());
+    broker.send((1..=100).map(|key| message(key, key)));
+    let options = ConsumerOptions {
+        attempts: 1,
+        ..quick()
+    };
+    let consumer =
+        Consumer::new(Inbox::new("flooding"), broker.subscribe(), world.database.clone()).options(options);
+    let handler = async |_: Message| -> Result<(), BoxError> { Err("a bug".into()) };
+    let running = tokio::spawn(consumer.run(handler, pending()));
+    world
+        .wait_for(100, "select count(*) from unanimo_blocked_keys")
+        .await;
+    log::assert_rate_limited(&["consumer=flooding", "a bug"], begun);
+    running.abort();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_failing_claim_is_logged_once_and_not_as_resolved() {
+    log::start();
+    let world = World::new(Dialect::Postgres, "unclaimed").await;
+    let broker = Broker::default();
+    broker.send([message(1, 0)]);
+    let options = ConsumerOptions {
+        attempts: 1,
+        ..quick()
+    };
+    let consumer = Consumer::new(
+        Inbox::new("unclaimed"),
+        broker.subscribe(),
+        world.database.clone(),
+    )
+    .options(options);
+    let handler = async |_: Message| -> Result<(), BoxError> { Err("a bug".into()) };
+    let running = tokio::spawn(consumer.run(handler, pending()));
+    broker.until_empty().await;
+    // The sequence counts the claims, because it survives their rollback.
+    let refuse = "update unanimo_blocked_keys set due = 0; create sequence claims; \
+         create function refuse() returns trigger language plpgsql as 'begin perform nextval(''claims''); raise ''no claims''; end'; \
+         create trigger refuse before update on unanimo_blocked_keys for each row execute function refuse()";
+    world.run(refuse).await;
+    world.wait_for(3, "select least(last_value, 3) from claims").await;
+    let logged = ["no claims", "resolved"].map(|text| log::lines(&["consumer=unclaimed", text]));
+    assert_eq!(logged, [1, 0]);
     running.abort();
 }

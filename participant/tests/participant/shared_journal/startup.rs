@@ -13,6 +13,10 @@ async fn a_start_needs_either_a_folder_or_a_shared_journal() {
     let both = Participant::start(options.clone(), Journal::new()).await.err();
     assert!(matches!(both, Some(StartError::TwoJournals)), "{both:?}");
     assert_eq!(folder.path().read_dir().unwrap().count(), 0);
+    let injected = Participant::start_with(options.clone(), world.parts(), Journal::new())
+        .await
+        .err();
+    assert!(matches!(injected, Some(StartError::TwoJournals)), "{injected:?}");
     options.data.clear();
     let neither = Participant::start(options, world.recorder.clone()).await.err();
     assert!(matches!(neither, Some(StartError::NoJournal)), "{neither:?}");

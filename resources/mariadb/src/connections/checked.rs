@@ -108,8 +108,12 @@ impl CheckedConnection {
         self.connection.ping().await
     }
 
-    /// Whether rows or result sets are outstanding, so that their statement may still be running.
-    pub fn has_unread_results(&mut self) -> bool {
+    /// Whether the server may still be running a statement: the connection is unusable, or results are outstanding.
+    pub fn may_be_running(&mut self) -> bool {
+        !self.is_usable() || self.has_unread_results()
+    }
+
+    fn has_unread_results(&mut self) -> bool {
         !QueryResult::<TextProtocol>::new(&mut self.connection).is_empty()
     }
 

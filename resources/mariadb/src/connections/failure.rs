@@ -4,8 +4,9 @@ use std::error::Error;
 
 use mysql_async::{DriverError, IoError, ServerError};
 use unanimo_core::{BUSY, causes, error_chain};
-use unanimo_participant::ResourceError;
+use unanimo_participant::database::log_sql_fault;
 use unanimo_participant::shared_journal::UNREGISTERED;
+use unanimo_participant::{ResourceError, TransactionId};
 
 /// Any error.
 pub type BoxError = Box<dyn Error + Send + Sync>;
@@ -21,6 +22,8 @@ const NO_PARTICIPANT: u16 = 1048;
 pub(crate) const NO_TABLE: u16 = 1146;
 /// There is no such savepoint.
 const NO_SAVEPOINT: u16 = 1305;
+/// A resource is exhausted: connections (in total or per user), prepared statements, transactions, memory or disk space.
+const EXHAUSTED: [u16; 10] = [1040, 1203, 1226, 1461, 1637, 1037, 1038, 1041, 1021, 1114];
 
 pub(crate) const ENDED: &str = "the operation ended its SQL transaction itself (COMMIT, ROLLBACK, or a statement that commits, such as \
                                 CREATE TABLE), or continued after a deadlock";
@@ -126,8 +129,7 @@ fn classify(cause: &(dyn Error + 'static)) -> Option<ErrorClass> {
             1205 | 1969 | 1317 => ErrorClass::Busy,
             // A migration has rebuilt a table after the transaction's snapshot, or keeps outdating a prepared statement.
             1412 | 1615 => ErrorClass::Busy,
-            // A resource is exhausted: connections (in total or per user), prepared statements, transactions, memory or disk space.
-            1040 | 1203 | 1226 | 1461 | 1637 | 1037 | 1038 | 1041 | 1021 | 1114 => ErrorClass::Busy,
+            code if EXHAUSTED.contains(&code) => ErrorClass::Busy,
             // The server is shutting down, has killed the connection, is read-only, or is cut off from its Galera cluster, or the result of
             // a commit is unknown.
             1053 | 1927 | 1290 | 1836 | 1047 | 1180 => ErrorClass::Unavailable,
@@ -144,6 +146,16 @@ fn classify(cause: &(dyn Error + 'static)) -> Option<ErrorClass> {
         )
     );
     (is_broken || cause.is::<IoError>()).then_some(ErrorClass::Unavailable)
+}
+
+/// Logs an error unless it is routine, as constraint violations and lock conflicts are.
+pub(crate) fn log_if_fault(transaction: TransactionId, error: &BoxError) {
+    // Class 42 of `SQLSTATE` covers syntax and privileges.
+    if let Some(ServerError { code, message, state }) = causes(&**error).find_map(|one| one.downcast_ref())
+        && (state.starts_with("42") || EXHAUSTED.contains(code))
+    {
+        log_sql_fault(transaction, message, &code.to_string());
+    }
 }
 
 fn text(error: &(dyn Error + 'static)) -> String {

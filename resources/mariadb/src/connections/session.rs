@@ -8,7 +8,7 @@ use tokio::sync::{OwnedMutexGuard, OwnedSemaphorePermit};
 use unanimo_participant::TransactionId;
 
 use super::checked::CheckedConnection;
-use super::failure::{BoxError, Failure};
+use super::failure::{BoxError, Failure, log_if_fault};
 use super::pool::Lease;
 use super::sql::Sql;
 
@@ -81,14 +81,18 @@ impl Session {
     ) -> Result<T, Failure> {
         let mut connection = self.connection()?;
         connection.usable().map_err(Failure::of_guard)?;
+        let fail = |error| {
+            log_if_fault(transaction, &error);
+            Failure::of_operation(error)
+        };
         let result = method(Sql {
             connection,
             transaction,
         })
         .await
-        .map_err(Failure::of_operation)?;
+        .map_err(fail)?;
         let drained = self.connection()?.drain().await;
-        drained.map_err(|error| Failure::of_operation(error.into()))?;
+        drained.map_err(|error| fail(error.into()))?;
         Ok(result)
     }
 
@@ -159,6 +163,12 @@ impl Session {
             true => "innodb_snapshot_isolation = off, ",
             false => "",
         }
+    }
+
+    /// Whether the server may still be running a statement. True if the service has kept the connection.
+    pub(crate) fn may_be_running(&self) -> bool {
+        self.connection()
+            .map_or(true, |mut connection| connection.may_be_running())
     }
 
     /// The connection id that the server assigned.

@@ -36,14 +36,13 @@ struct KillOnDrop<'a> {
 
 impl Drop for KillOnDrop<'_> {
     fn drop(&mut self) {
-        // A method usually panics between statements, where the server notices the closed socket. A kill would keep the pool's slot from
-        // other decisions.
-        if std::thread::panicking() {
-            return;
-        }
         let (Some(session), Ok(runtime)) = (self.session, Handle::try_current()) else {
             return;
         };
+        // After a panic between statements the server notices the closed socket. A kill would keep the pool's slot from other decisions.
+        if std::thread::panicking() && !session.may_be_running() {
+            return;
+        }
         let (database, connection, permit) = (
             Arc::clone(self.database),
             session.connection_id(),

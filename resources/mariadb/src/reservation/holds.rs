@@ -145,6 +145,11 @@ impl<R: Reservation> Holds<R> {
                 return Ok(Vote::Yes);
             }
             Ok(refused) => refused,
+            Err(Failure::Unavailable(error)) if session.may_be_running() => {
+                // Kills the session, because no abort follows a hold. The first error names the cause.
+                let _ = database.roll_back(session, ROLLBACK).await;
+                return Err(ResourceError::unavailable(error));
+            }
             Err(failure) => Vote::no(failure.into_reason()?),
         };
         database.roll_back(session, ROLLBACK).await?;

@@ -9,6 +9,7 @@ mod binding_rules;
 mod bindings;
 mod cluster;
 mod crashes;
+mod dropped_statements;
 mod fencing;
 mod group_commit;
 mod hold_processes;
@@ -16,6 +17,9 @@ mod holds;
 mod interactive;
 mod journal;
 mod lockout;
+#[path = "../../../../messages/tests/brokers/log.rs"]
+mod log;
+mod logged_faults;
 mod processes;
 mod reservations;
 mod reserving_processes;

@@ -327,7 +327,7 @@ pub(crate) async fn abort(manager: &impl ResourceManager, number: u64, redo: Opt
     }
 }
 
-/// Waits until the condition holds for the value of a gauge.
+/// Waits until the condition holds for the value of a gauge or counter.
 pub(crate) async fn wait_for(metrics: &Snapshotter, name: &str, holds: impl Fn(f64) -> bool) {
     wait_for_snapshot(metrics, |gauges| {
         gauges.get(name).is_some_and(|value| holds(*value))
@@ -351,6 +351,7 @@ async fn wait_for_snapshot(metrics: &Snapshotter, holds: impl Fn(&BTreeMap<Strin
         let all = metrics.snapshot().into_vec().into_iter();
         let gauges = all.filter_map(|(key, _, _, value)| match value {
             DebugValue::Gauge(value) => Some((key.key().name().to_owned(), value.into_inner())),
+            DebugValue::Counter(count) => Some((key.key().name().to_owned(), count as f64)),
             _ => None,
         });
         let gauges = gauges.collect();

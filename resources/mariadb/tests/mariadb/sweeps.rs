@@ -238,3 +238,20 @@ async fn a_failing_abort_does_not_stop_the_metrics() {
     .await;
     commit(&manager, 2, redo).await;
 }
+
+#[tokio::test]
+async fn failed_sweeps_are_counted() {
+    let recorder = DebuggingRecorder::new();
+    let metrics = recorder.snapshotter();
+    let _installed = metrics::set_default_local_recorder(&recorder);
+    let world = World::new("failed_sweeps").await;
+    let mut options = world.options();
+    options.sweep_pause = Duration::from_millis(10);
+    let manager = world.reserving_with(options).await;
+    manager.prepared().await.unwrap();
+    let name = "unanimo_mariadb_failed_sweeps_total";
+    yes(&manager, 1, take_lamp()).await;
+    wait_for_all(&metrics, [("unanimo_mariadb_promises", 1.0), (name, 0.0)]).await;
+    world.run("drop table unanimo_branches").await;
+    wait_for(&metrics, name, |count| count > 0.0).await;
+}

@@ -292,9 +292,9 @@ async fn a_cancelled_statement_prevents_a_yes_vote_and_its_connection_is_not_reu
 #[tokio::test]
 async fn a_lagging_confirm_is_applied_once_and_its_connection_is_not_reused() {
     /// Runs scripts. Once the flag is set, the next `confirm` cancels a statement, so that the connection's replies lag by one.
-    struct LaggingOnce(Arc<AtomicBool>);
+    struct LaggingReservation(Arc<AtomicBool>);
 
-    impl Reservation for LaggingOnce {
+    impl Reservation for LaggingReservation {
         type Operation = Script;
 
         async fn reserve(&self, sql: &mut Sql, script: &Script) -> Result<Vote, BoxError> {
@@ -319,7 +319,7 @@ async fn a_lagging_confirm_is_applied_once_and_its_connection_is_not_reused() {
     options.finishing_connections = 1;
     let is_armed = Arc::new(AtomicBool::new(false));
     let database = connect_with_retry(|| MariaDb::connect_with(options.clone())).await;
-    let manager = database.reservation(LaggingOnce(Arc::clone(&is_armed)));
+    let manager = database.reservation(LaggingReservation(Arc::clone(&is_armed)));
     // The first round prepares the library's statements, and in the second round the replies lag.
     for (number, lags) in [(1, false), (3, true)] {
         let redo = yes(&manager, number, take_lamp()).await;

@@ -8,9 +8,9 @@ use tokio_postgres::error::SqlState;
 use unanimo_core::Position;
 use unanimo_participant::TransactionId;
 
-use super::session::{Session, explain_error};
+use super::session::{Session, explain_error, has_state};
 use super::settings::SessionSettings;
-use crate::connections::driver::{BoxError, Cause, Driver};
+use crate::connections::driver::{BoxError, Driver};
 use crate::connections::failure::Failure;
 use crate::connections::pool::Lease;
 use crate::journal::early_records::{Announcement, EarlyRecord, EarlyRecords};
@@ -144,8 +144,5 @@ impl<D: Driver> SessionStart<D> {
 
 /// Whether [`tables::LOCK`] has failed because another SQL transaction holds the branch's lock.
 fn is_held<D: Driver>(error: &BoxError) -> bool {
-    let Some(Cause::Server { code, .. }) = D::cause(&**error) else {
-        return false;
-    };
-    code == SqlState::INVALID_TEXT_REPRESENTATION.code()
+    has_state::<D>(error, &SqlState::INVALID_TEXT_REPRESENTATION)
 }

@@ -10,46 +10,27 @@ use crate::connections::driver::Driver;
 use crate::connections::failure::Failure;
 use crate::server::{Server, TIMEOUT};
 
-/// Rolls back an operation that was refused before any attempt to prepare or commit it.
-pub(crate) async fn refuse_operation<D: Driver>(
+/// Rolls back a refused branch, and returns its No. After an error the participant has to abort the branch.
+pub(crate) async fn refuse<D: Driver>(
     server: &Server,
     refused: Failure,
     session: Session<D>,
     call: Call<'_, D>,
 ) -> Result<Preparation, ResourceError> {
-    let reason = into_reason(refused)?;
+    let reason = refused.into_reason()?;
     session.rollback_or_kill(server).await?;
     call.finish(None);
     Ok(no(reason))
 }
 
-/// Rolls back after a refused attempt to prepare or commit. If the rollback fails, the result is an error instead of a No: the refusal may
-/// have been the reply to an earlier statement, so the participant has to abort the branch.
-pub(crate) async fn refuse<D: Driver>(
-    refused: Failure,
-    session: Session<D>,
-    call: Call<'_, D>,
-) -> Result<Preparation, ResourceError> {
-    let reason = into_reason(refused)?;
-    session.rollback().await?;
-    call.finish(None);
-    Ok(no(reason))
-}
-
-fn into_reason(refused: Failure) -> Result<String, ResourceError> {
-    match refused {
-        Failure::Refused(reason) | Failure::Lost(reason) => Ok(reason),
-        Failure::Unavailable(error) => Err(ResourceError::unavailable(error)),
-    }
-}
-
 /// Rolls back a refused promise, like [`refuse`].
 pub(crate) async fn refuse_promise<D: Driver>(
+    server: &Server,
     refused: Failure,
     session: Session<D>,
     call: Call<'_, D>,
 ) -> Result<Promise, ResourceError> {
-    match refuse(refused, session, call).await? {
+    match refuse(server, refused, session, call).await? {
         Preparation::No { reason } => Ok(Promise::No { reason }),
         other => unreachable!("expected a No vote for a refused branch, got {other:?}"),
     }

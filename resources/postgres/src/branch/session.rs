@@ -10,7 +10,7 @@ use unanimo_participant::{ResourceError, TransactionId};
 use super::{commit_guard, standby_barrier};
 use crate::connections::driver::{BoxError, Cause, Driver};
 use crate::connections::echo::Echo;
-use crate::connections::failure::{Failure, is_stale, is_type_mismatch};
+use crate::connections::failure::{Failure, is_stale, is_type_mismatch, log_if_fault};
 use crate::connections::pool::Lease;
 use crate::journal::early_records::EarlyRecord;
 use crate::marks::{self, SETTING};
@@ -37,7 +37,7 @@ const INSERT_MARK: &str = "unanimo_mark";
 const ROLLED_BACK: Echo = Echo("rolled back");
 
 /// How long a rollback waits for a statement that the service has abandoned.
-const ROLLBACK_GRACE: Duration = Duration::from_secs(1);
+pub(crate) const ROLLBACK_GRACE: Duration = Duration::from_secs(1);
 
 /// An open SQL transaction. Dropping it closes the connection, and the server rolls back.
 pub(crate) struct Session<D: Driver> {
@@ -48,6 +48,8 @@ pub(crate) struct Session<D: Driver> {
     /// Whether the connection must not be reused: its replies may lag, or it has cached statements that a schema migration has
     /// invalidated. sqlx 0.8 never evicts them.
     is_stale: bool,
+    /// Whether a `COMMIT` or `PREPARE TRANSACTION` may have reached the server.
+    has_sent_commit: bool,
     early_record: Option<EarlyRecord>,
 }
 
@@ -80,6 +82,7 @@ impl<D: Driver> Session<D> {
             transaction,
             application,
             is_stale: false,
+            has_sent_commit: false,
             early_record,
         }
     }
@@ -92,6 +95,11 @@ impl<D: Driver> Session<D> {
     /// The connection in the SQL transaction, for an operation.
     pub(crate) fn connection(&mut self) -> &mut D::Connection {
         &mut self.lease.connection
+    }
+
+    /// Must precede each `COMMIT` or `PREPARE TRANSACTION` of changes: see [`rollback_or_kill`](Self::rollback_or_kill).
+    pub(crate) fn note_commit(&mut self) {
+        self.has_sent_commit = true;
     }
 
     /// Fails if an earlier operation has ended the SQL transaction, because the next one would run in autocommit mode.
@@ -117,6 +125,7 @@ impl<D: Driver> Session<D> {
         if commit_guard::has_refused(&error) {
             return Failure::Refused(commit_guard::REFUSED.to_owned());
         }
+        log_if_fault::<D>(self.transaction, &error);
         self.is_stale |= is_stale::<D>(&*error);
         let may_be_outdated = !self.lease.is_pooled && is_type_mismatch::<D>(&*error);
         match Failure::of::<D>(error) {
@@ -207,6 +216,7 @@ impl<D: Driver> Session<D> {
             standby_barrier::probe::<D>().map_or_else(String::new, |probe| format!("; select {probe}"));
         // Sent together, because a separate reply to the mark would wake this process unnecessarily while the server waits for the disk.
         let all = format!("{mark}{probe}; prepare transaction {}", literal(&prepared));
+        self.note_commit();
         match D::run(&mut self.lease.connection, &all).await {
             Ok(mut reply) => {
                 standby_barrier::wait(server, reply.pop()).await?;
@@ -221,7 +231,10 @@ impl<D: Driver> Session<D> {
                     marks::TABLE
                 )))
             }
-            Err(error) => Err(explain_commit_error::<D>(error)),
+            Err(error) => {
+                log_if_fault::<D>(self.transaction, &error);
+                Err(explain_commit_error::<D>(error))
+            }
         }
     }
 
@@ -313,8 +326,18 @@ impl<D: Driver> Session<D> {
 
     /// Rolls back after a service's method, which may have left a query running or the driver confused by a `COPY`. Kills the session if
     /// the rollback fails or exceeds [`ROLLBACK_GRACE`]. The kill misses a session that has lost its `application_name`.
+    ///
+    /// After a refused commit or prepare the rollback may take longer, and its failure is an error despite the kill: the refusal may have
+    /// been the reply to an earlier statement, so the outcome is unknown.
     pub(crate) async fn rollback_or_kill(self, server: &Server) -> Result<(), ResourceError> {
         let application = self.application.clone();
+        if self.has_sent_commit {
+            let rolled_back = self.rollback().await;
+            if rolled_back.is_err() {
+                server.end_connection(&application).await?;
+            }
+            return rolled_back;
+        }
         match timeout(ROLLBACK_GRACE, self.rollback()).await {
             Ok(Ok(())) => Ok(()),
             Ok(Err(_)) | Err(_) => server.end_connection(&application).await,
@@ -340,7 +363,7 @@ fn has_failed<D: Driver>(error: &BoxError) -> bool {
     has_state::<D>(error, &SqlState::IN_FAILED_SQL_TRANSACTION)
 }
 
-fn has_state<D: Driver>(error: &BoxError, state: &SqlState) -> bool {
+pub(super) fn has_state<D: Driver>(error: &BoxError, state: &SqlState) -> bool {
     let cause = causes(&**error).find_map(D::cause);
     matches!(cause, Some(Cause::Server { code, .. }) if code == state.code())
 }

@@ -44,6 +44,11 @@ impl<D: Driver> PromiseSweep<D> {
     /// Checks the promises, and updates the metrics. Does not roll back those that have reappeared, because this run may have committed
     /// them.
     pub(crate) async fn check_promises(&self) -> Result<(), ResourceError> {
+        let checked = self.compare_with_server().await;
+        checked.inspect_err(|_| self.metrics.count_failed_sweep())
+    }
+
+    async fn compare_with_server(&self) -> Result<(), ResourceError> {
         let before = self.branches.promised();
         let open = self.list().await?;
         let list_again = async { Ok(self.own(&self.list().await?)) };

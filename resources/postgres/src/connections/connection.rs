@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 use std::future::poll_fn;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -33,8 +33,8 @@ pub(crate) struct Connection {
     pub(crate) client: Client,
     /// Whether a pooler may run the next transaction in another session of the server, which lacks these statements.
     pub(crate) is_pooled: bool,
-    /// Whether `tokio-postgres` may have prepared statements of its own to look up types.
-    has_looked_up_types: AtomicBool,
+    /// The number of calls for which `tokio-postgres` may have prepared statements of its own to look up types.
+    type_lookups: AtomicUsize,
     statements: Mutex<HashMap<String, Statement>>,
     /// Signals the drop of this connection to its task.
     _alive: oneshot::Sender<()>,
@@ -68,7 +68,7 @@ impl Connection {
         Ok(Self {
             client,
             is_pooled,
-            has_looked_up_types: AtomicBool::new(false),
+            type_lookups: AtomicUsize::new(0),
             statements: Mutex::default(),
             _alive: alive,
         })
@@ -93,14 +93,16 @@ impl Connection {
         if let Some(statement) = known {
             return Ok(statement);
         }
-        let prepared = self.client.prepare(sql).await;
         if self.is_pooled {
-            if !prepared.as_ref().is_ok_and(has_only_common_types) {
-                self.expect_lookup_of_types();
+            // Counted in advance, because this future may be dropped during a lookup.
+            self.expect_lookup_of_types();
+            let statement = self.client.prepare(sql).await?;
+            if has_only_common_types(&statement) {
+                self.type_lookups.fetch_sub(1, Ordering::Relaxed);
             }
-            return prepared;
+            return Ok(statement);
         }
-        let statement = prepared?;
+        let statement = self.client.prepare(sql).await?;
         let mut statements = self.statements();
         if statements.len() >= MAX_STATEMENTS {
             statements.clear();
@@ -120,15 +122,15 @@ impl Connection {
         self.client.clear_type_cache();
     }
 
-    /// Records a possible type lookup: an operation used the client directly, or a statement has an uncommon type or failed to prepare.
+    /// Records a possible type lookup: an operation uses the client directly, or prepares a statement.
     pub(crate) fn expect_lookup_of_types(&self) {
-        self.has_looked_up_types.store(true, Ordering::Relaxed);
+        self.type_lookups.fetch_add(1, Ordering::Relaxed);
     }
 
     /// Whether the connection must be discarded: it is closed, or the client has prepared statements for type lookups that the pooler's
     /// next session may lack.
     pub(crate) fn must_be_discarded(&self) -> bool {
-        self.client.is_closed() || self.is_pooled && self.has_looked_up_types.load(Ordering::Relaxed)
+        self.client.is_closed() || self.is_pooled && self.type_lookups.load(Ordering::Relaxed) > 0
     }
 
     fn statements(&self) -> MutexGuard<'_, HashMap<String, Statement>> {

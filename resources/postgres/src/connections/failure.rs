@@ -4,7 +4,8 @@ use std::error::Error;
 
 use tokio_postgres::error::SqlState;
 use unanimo_core::{BUSY, causes};
-use unanimo_participant::ResourceError;
+use unanimo_participant::database::log_sql_fault;
+use unanimo_participant::{ResourceError, TransactionId};
 
 use super::driver::{BoxError, Cause, Driver};
 
@@ -35,6 +36,14 @@ impl Failure {
                 }
             }
             None => Self::Refused(unanimo_core::error_chain(&*error)),
+        }
+    }
+
+    /// The reason of a No. Returns an error if the server may still have locks or changes of the branch.
+    pub(crate) fn into_reason(self) -> Result<String, ResourceError> {
+        match self {
+            Self::Refused(reason) | Self::Lost(reason) => Ok(reason),
+            Self::Unavailable(error) => Err(ResourceError::unavailable(error)),
         }
     }
 }
@@ -71,6 +80,17 @@ fn classify(code: &str) -> ErrorClass {
         "25006" => ErrorClass::Unavailable,
         code if code.starts_with("57P") || code.starts_with("08") => ErrorClass::Unavailable,
         _ => ErrorClass::Refused,
+    }
+}
+
+/// Logs an error unless it is routine, as constraint violations and lock conflicts are.
+pub(crate) fn log_if_fault<D: Driver>(transaction: TransactionId, error: &BoxError) {
+    // Syntax or privileges, exhausted resources, IO errors, internal errors.
+    const CLASSES: [&str; 4] = ["42", "53", "58", "XX"];
+    if let Some(Cause::Server { code, message, .. }) = causes(&**error).find_map(D::cause)
+        && CLASSES.iter().any(|class| code.starts_with(class))
+    {
+        log_sql_fault(transaction, message, &code);
     }
 }
 

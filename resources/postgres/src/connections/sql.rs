@@ -21,6 +21,9 @@ use super::tls::{Tls, TlsError};
 ///
 /// Statements are prepared once for each connection, or for each use behind a pooler. If the operation ends the transaction (`COMMIT`,
 /// `ROLLBACK`), the vote is No. To continue after an error, the operation needs a savepoint.
+///
+/// Dropping the future of a statement, as `timeout` and `select!` do, does not cancel the statement. To discard its changes, return an
+/// error or a No, or roll back to a savepoint.
 pub struct Sql {
     pub(crate) connection: Connection,
     transaction: TransactionId,

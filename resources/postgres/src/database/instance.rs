@@ -15,8 +15,8 @@ use super::sessions::Sessions;
 use crate::branch::branches::{Branch, Branches};
 use crate::branch::lock_holders::lock_holders;
 use crate::branch::operation::VoteResult;
-use crate::branch::refusal::{end_reading, no, refuse, refuse_operation};
-use crate::branch::session::PromiseResult;
+use crate::branch::refusal::{end_reading, no, refuse};
+use crate::branch::session::{PromiseResult, ROLLBACK_GRACE};
 use crate::checks::bindings::Bindings;
 use crate::checks::failover::FailoverCheck;
 use crate::checks::other_schemas::list_own_prepared;
@@ -212,7 +212,7 @@ impl<D: Driver> Database<D> {
             Ok(Vote::No { reason }) => Failure::Refused(reason),
             Err(error) => session.failure(error),
         };
-        refuse_operation(&self.server, refused, session, call).await
+        refuse(&self.server, refused, session, call).await
     }
 
     /// Returns the vote, unless it is a No or ReadOnly for a transaction that another process may have reserved or committed: these effects
@@ -255,7 +255,7 @@ impl<D: Driver> Database<D> {
                 session.end();
                 Ok(Preparation::ReadOnly)
             }
-            Err(refused) => refuse(refused, session, call).await,
+            Err(refused) => refuse(&self.server, refused, session, call).await,
         }
     }
 
@@ -290,7 +290,7 @@ impl<D: Driver> Database<D> {
         if self.shares_journal() {
             return self.release(transaction).await;
         }
-        if self.roll_back_open(transaction).await {
+        if self.roll_back_within_grace(transaction).await {
             return Ok(());
         }
         self.abort_with(transaction, self.server.roll_back(transaction))
@@ -322,10 +322,16 @@ impl<D: Driver> Database<D> {
 
     /// Rolls back this process's unpromised work for a transaction. A promise is left intact.
     pub(crate) async fn release(&self, transaction: TransactionId) -> Result<(), ResourceError> {
-        if self.roll_back_open(transaction).await {
+        if self.roll_back_within_grace(transaction).await {
             return Ok(());
         }
         self.journal.end_interrupted(transaction).await
+    }
+
+    /// Like [`roll_back_open`](Self::roll_back_open), but gives up behind a statement that the service has abandoned. The branch then
+    /// counts as interrupted.
+    async fn roll_back_within_grace(&self, transaction: TransactionId) -> bool {
+        timeout(ROLLBACK_GRACE, self.roll_back_open(transaction)).await == Ok(true)
     }
 
     /// Rolls back the open SQL transaction of a branch. False if there is none, or its connection is lost.

@@ -134,7 +134,7 @@ impl<D: Driver> PreparedJournal<D> {
             .map_err(timeout_error)?
         {
             Ok(has_changes) => has_changes,
-            Err(refused) => return refuse_promise(refused, session, call).await,
+            Err(refused) => return refuse_promise(self.0.server(), refused, session, call).await,
         };
         if !has_changes {
             call.finish(None);
@@ -166,7 +166,7 @@ impl<D: Driver> PreparedJournal<D> {
         drop(votes);
         // If the connection is lost, the server may have prepared the transaction. In this case `refuse_promise` returns an error, and the
         // record is kept.
-        let refused = refuse_promise(refused, session, call).await?;
+        let refused = refuse_promise(self.0.server(), refused, session, call).await?;
         // The replaced record may belong to a Yes whose prepared transaction was rolled back by hand. If the record were deleted, the
         // Commit for that Yes would be refused as a violation instead of being reported as a lost promise.
         if !has_replaced {

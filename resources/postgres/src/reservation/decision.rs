@@ -70,13 +70,16 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
             let applying = self.apply(&mut session, transaction, end, operation);
             let Ok(applied) = timeout(TIMEOUT, applying).await else {
                 // PostgreSQL 13 does not notice a closed connection during a statement, and would keep the locks.
-                session.rollback_or_kill(self.database.server()).await?;
+                let outcome = match session.rollback_or_kill(self.database.server()).await {
+                    Ok(()) => "was rolled back".to_owned(),
+                    Err(error) => format!("may still hold its locks: {error}"),
+                };
                 let method = match end {
                     End::Confirm => "confirm",
                     End::Cancel => "cancel",
                 };
                 return Err(ResourceError::unavailable(format!(
-                    "the service's {method} took longer than {TIMEOUT:?}, and was rolled back"
+                    "the service's {method} took longer than {TIMEOUT:?}, and {outcome}"
                 )));
             };
             if let Err(failure) = applied {
@@ -187,6 +190,7 @@ pub(super) async fn commit<D: Driver>(
 ) -> Result<(), Failure> {
     let probe = standby_barrier::probe::<D>();
     let statements = with_commit(statements, probe);
+    session.note_commit();
     let mut reply = execute(session, &statements, explain_commit_error::<D>).await?;
     let probed = probe.and_then(|_| reply.pop());
     DONE.check(&reply).map_err(Failure::Unavailable)?;

@@ -102,7 +102,6 @@ impl<R: Reservation<D::Connection>, D: Driver> Holds<R, D> {
             .sessions()
             .begin_hold(hold.placeholder_transaction())
             .await?;
-        let mut has_sent_commit = false;
         let voted = with_timeout(async {
             // Locks the hold's row before the service's rows, in the same order as `release_hold`, so that the two cannot deadlock.
             let added =
@@ -119,7 +118,6 @@ impl<R: Reservation<D::Connection>, D: Driver> Holds<R, D> {
                 }
             };
             if vote == Vote::Yes {
-                has_sent_commit = true;
                 commit_after_service(database.server(), &mut session, &hold_table::before_commit()).await?;
             }
             Ok(vote)
@@ -130,14 +128,9 @@ impl<R: Reservation<D::Connection>, D: Driver> Holds<R, D> {
                 return Ok(Vote::Yes);
             }
             Ok(refused) => refused,
-            Err(Failure::Refused(reason) | Failure::Lost(reason)) => Vote::no(reason),
-            Err(Failure::Unavailable(error)) => return Err(ResourceError::unavailable(error)),
+            Err(failure) => Vote::no(failure.into_reason()?),
         };
-        match has_sent_commit {
-            // A failed rollback leaves the outcome unknown: the refusal may have been the reply to an earlier statement.
-            true => session.rollback().await?,
-            false => session.rollback_or_kill(database.server()).await?,
-        }
+        session.rollback_or_kill(database.server()).await?;
         Ok(vote)
     }
 }

@@ -116,7 +116,7 @@ impl<D: Driver> ReservationJournal<D> {
                 Ok(Promise::Yes(witness))
             }
             // Keeps the record. Without a reservation it has no effect, and it is deleted once the watermark passes the transaction.
-            Err(refused) => refuse_promise(refused, session, call).await,
+            Err(refused) => refuse_promise(database.server(), refused, session, call).await,
         }
     }
 }

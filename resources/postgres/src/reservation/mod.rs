@@ -18,7 +18,7 @@ use unanimo_participant::{
 };
 
 use crate::branch::branches::Branch;
-use crate::branch::refusal::{end_reading, no, refuse, refuse_operation};
+use crate::branch::refusal::{end_reading, no, refuse};
 use crate::connections::connection::column;
 use crate::connections::driver::{BoxError, Driver};
 use crate::connections::failure::Failure;
@@ -220,7 +220,7 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
                     call.finish(Some(Branch::Promised));
                     return Ok(yes());
                 }
-                Err(failure) => return refuse(failure, session, call).await,
+                Err(failure) => failure,
             },
             Ok(Vote::ReadOnly) => match end_reading(&mut session).await? {
                 Ok(()) => {
@@ -233,7 +233,7 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
             Ok(Vote::No { reason }) => Failure::Refused(reason),
             Err(error) => session.failure(error),
         };
-        refuse_operation(database.server(), refused, session, call).await
+        refuse(database.server(), refused, session, call).await
     }
 
     fn read(operation: &[u8]) -> Result<Request<R::Operation>, BoxError> {

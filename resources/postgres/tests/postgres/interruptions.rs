@@ -1,8 +1,9 @@
 //! Operations whose connection is lost, and calls that are interrupted.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use tokio::sync::Notify;
 use unanimo_participant::{Bytes, ResourceError, ResourceManager as _};
 use unanimo_postgres::{BoxError, HoldId, Reservation, Vote};
 
@@ -173,4 +174,32 @@ async fn a_no_keeps_its_reason_and_ends_an_abandoned_query() {
         Vote::no("too slow")
     );
     assert!(!is_waiting().await);
+}
+
+#[tokio::test]
+async fn an_abort_does_not_wait_for_an_abandoned_query() {
+    const SLOW: &str = "select pg_sleep(603)";
+    static ABANDON: Notify = Notify::const_new();
+    let world = World::new("aborted_query").await;
+    let postgres = world.start().await.operation_bytes(
+        async |sql: &mut Connection, _: Bytes| -> Result<Vote, BoxError> {
+            execute(sql, "set local statement_timeout = 0").await?;
+            tokio::select! {
+                ended = execute(sql, SLOW) => panic!("{ended:?}"),
+                () = ABANDON.notified() => Ok(Vote::Yes),
+            }
+        },
+    );
+    let running = |count| format!("select count(*) = {count} from pg_stat_activity where query = '{SLOW}'");
+    let abandoning = async {
+        world.wait_until(&running(1)).await;
+        ABANDON.notify_one();
+    };
+    let (prepared, ()) = tokio::join!(postgres.prepare(transaction(1), Bytes::new()), abandoning);
+    prepared.unwrap();
+    let begun = Instant::now();
+    postgres.abort(transaction(1), None).await.unwrap();
+    world.wait_until(&running(0)).await;
+    // Below the library's timeout for a statement, and above a disk stall.
+    assert!(begun.elapsed() < Duration::from_secs(25));
 }

@@ -36,6 +36,9 @@ mod hot_rows;
 mod interactive_processes;
 mod journal;
 mod lockout;
+#[path = "../../../../messages/tests/brokers/log.rs"]
+mod log;
+mod logged_faults;
 mod lost_answers;
 mod lost_cluster;
 mod migrations;

@@ -1,6 +1,8 @@
 //! Operations that run their statements concurrently. The vote depends on the error that has aborted the SQL transaction.
 
+use std::future::poll_fn;
 use std::pin::pin;
+use std::task::Poll;
 use std::time::Duration;
 
 use futures::FutureExt as _;
@@ -9,6 +11,7 @@ use unanimo_core::BUSY;
 use unanimo_participant::{Bytes, ResourceManager as _};
 use unanimo_postgres::{BoxError, Postgres, Sql, Vote};
 
+use crate::pooler::Pooler;
 use crate::support::{World, connect, no};
 
 /// Takes a seat, and pipelines a query behind it. Checks the query's result first.
@@ -54,5 +57,37 @@ async fn the_first_error_of_pipelined_statements_decides_the_vote() {
             locked.starts_with(BUSY) && locked.ends_with("(55P03)"),
             "{locked}"
         );
+    }
+}
+
+/// Drops a query with an enum after this many polls, as `try_join!` does when another future fails.
+async fn read_enum(sql: &mut Sql, mut polls: u32) -> Result<Vote, BoxError> {
+    let mut reading = pin!(sql.query("select 'glad'::mood", &[]));
+    let reason = poll_fn(|context| {
+        polls -= 1;
+        match reading.as_mut().poll(context) {
+            Poll::Pending if polls == 0 => Poll::Ready(Ok("dropped")),
+            polled => polled.map_ok(|_| "read"),
+        }
+    });
+    Ok(Vote::no(reason.await?))
+}
+
+#[tokio::test]
+async fn a_dropped_type_lookup_fails_no_later_operation_behind_a_pooler() {
+    let (_pooler, world) = Pooler::start("dropped_lookup", "transaction").await;
+    world
+        .client
+        .batch_execute("create type mood as enum ('glad')")
+        .await
+        .unwrap();
+    let postgres = Postgres::connect_with(world.options())
+        .await
+        .unwrap()
+        .operation(read_enum);
+    postgres.prepared().await.unwrap();
+    for polls in 1..8 {
+        no(&postgres, polls, polls.to_string().into()).await;
+        assert_eq!(no(&postgres, 100 + polls, "1000".into()).await, "read");
     }
 }

@@ -8,12 +8,15 @@ use metrics_util::debugging::{DebugValue, DebuggingRecorder, Snapshotter};
 use unanimo_core::RequestHash;
 use unanimo_participant::ResourceManager as _;
 
+use crate::driver::Postgres;
 use crate::interruptions::{IS_WAITING, add_slow_trigger, hold_preparing, resume_preparing};
 use crate::journal::start_registered;
 use crate::reservations::take_lamp;
-use crate::support::{Script, TIMEOUT, World, commit, fresh_folder, take_seat, transaction, vote, yes};
+use crate::support::{
+    Plan, Plans, Script, TIMEOUT, World, commit, fresh_folder, take_seat, transaction, vote, yes,
+};
 
-/// Waits until the condition holds for the value of a gauge.
+/// Waits until the condition holds for the value of a gauge or counter.
 async fn wait_for(metrics: &Snapshotter, name: &str, condition: impl Fn(f64) -> bool) {
     wait_for_snapshot(metrics, |gauges| {
         gauges.get(name).is_some_and(|value| condition(*value))
@@ -37,6 +40,7 @@ async fn wait_for_snapshot(metrics: &Snapshotter, condition: impl Fn(&BTreeMap<S
         let all = metrics.snapshot().into_vec().into_iter();
         let gauges = all.filter_map(|(key, _, _, value)| match value {
             DebugValue::Gauge(value) => Some((key.key().name().to_owned(), value.into_inner())),
+            DebugValue::Counter(count) => Some((key.key().name().to_owned(), count as f64)),
             _ => None,
         });
         let gauges = gauges.collect();
@@ -227,4 +231,29 @@ async fn a_failing_abort_does_not_stop_the_metrics() {
         age > 0.1
     })
     .await;
+}
+
+#[tokio::test]
+async fn failed_sweeps_are_counted() {
+    let recorder = DebuggingRecorder::new();
+    let metrics = recorder.snapshotter();
+    let _installed = metrics::set_default_local_recorder(&recorder);
+    let world = World::new("failed_sweeps").await;
+    let mut options = world.options();
+    options.sweep_pause = Duration::from_millis(10);
+    let manager = Postgres::connect_with(options).await.unwrap().reservation(Plans);
+    manager.prepared().await.unwrap();
+    let name = "unanimo_postgres_failed_sweeps_total";
+    yes(&manager, 1, Plan::new([&[], &[], &[]]).bytes()).await;
+    wait_for_all(
+        &metrics,
+        [("unanimo_postgres_prepared_transactions", 1.0), (name, 0.0)],
+    )
+    .await;
+    world
+        .client
+        .batch_execute("drop table unanimo_reservations")
+        .await
+        .unwrap();
+    wait_for(&metrics, name, |count| count > 0.0).await;
 }

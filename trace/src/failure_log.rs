@@ -1,6 +1,4 @@
-//! Rate-limits the warnings about failed calls: while a database is down, each open branch fails several times a second.
-//!
-//! A resource manager's omitted failures still count in the error metric, and stuck branches are still listed with their last errors.
+//! Rate-limits the log lines about failed calls: while a database is down, each request fails.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
@@ -13,7 +11,7 @@ const WARNINGS: u32 = 10;
 
 /// Decides which failures are logged.
 #[derive(Debug, Default)]
-pub(crate) struct FailureLog(Mutex<WarningWindow>);
+pub struct FailureLog(Mutex<WarningWindow>);
 
 #[derive(Debug, Default)]
 struct WarningWindow {
@@ -23,8 +21,18 @@ struct WarningWindow {
 }
 
 impl FailureLog {
+    /// Like `default`, for a static.
+    #[must_use]
+    pub const fn new() -> Self {
+        Self(Mutex::new(WarningWindow {
+            window_start: None,
+            warnings: 0,
+            omitted: 0,
+        }))
+    }
+
     /// Counts a failure. If it is to be logged, returns how many were omitted since the last warning.
-    pub(crate) fn admit(&self) -> Option<u64> {
+    pub fn admit(&self) -> Option<u64> {
         let now = Instant::now();
         let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if state.window_start.is_none_or(|start| now - start >= WINDOW) {
