@@ -384,7 +384,7 @@ impl Run {
         slowed.max().unwrap_or(self.plan.latency.1)
     }
 
-    /// Ends all faults.
+    /// Ends the network and clock faults. Machines restart on their own schedule.
     fn heal(&mut self) {
         self.notes.trace("", "the faults are over");
         for (_, number, fault) in std::mem::take(&mut self.active_faults) {

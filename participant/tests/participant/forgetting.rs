@@ -27,7 +27,7 @@ async fn send_watermark(peer: &Peer, below: u128) -> Result<(), Status> {
 }
 
 /// The branches in the branch table.
-fn remembered(world: &World) -> BTreeSet<TransactionId> {
+fn list_stored_branches(world: &World) -> BTreeSet<TransactionId> {
     let entries = world.table.scan(&[], None, usize::MAX).unwrap();
     let id = |key: Vec<u8>| <[u8; 16]>::try_from(key).ok();
     entries
@@ -66,7 +66,7 @@ async fn closed_transactions_are_forgotten_and_refused_after_a_restart() {
     peer.abort(aborted).await.unwrap();
     peer.commit(kept).await.unwrap();
     send_watermark(&peer, 100).await.unwrap();
-    eventually("forgotten", || remembered(&world) == [kept].into()).await;
+    eventually("forgotten", || list_stored_branches(&world) == [kept].into()).await;
     send_watermark(&peer, 1).await.unwrap();
     participant.shutdown().await;
     world.crash(0);
@@ -82,7 +82,7 @@ async fn closed_transactions_are_forgotten_and_refused_after_a_restart() {
     peer.commit(done).await.unwrap();
     assert_eq!(world.recorder.applied(done), 1);
     assert_eq!(world.recorder.count(Call::Commit, done), 1);
-    assert_eq!(remembered(&world), [kept].into());
+    assert_eq!(list_stored_branches(&world), [kept].into());
     peer.commit(kept).await.unwrap();
     peer.yes(transaction(100)).await;
 
@@ -129,7 +129,7 @@ async fn the_journal_releases_closed_branches_but_never_a_promise() {
         "the transaction is aborted"
     );
     eventually("closed branches are dropped again", || {
-        remembered(&world) == (2150..2200).map(transaction).collect()
+        list_stored_branches(&world) == (2150..2200).map(transaction).collect()
     })
     .await;
     // Registration works as usual (R11), even when the journal has released every record of the first generation.
@@ -162,9 +162,9 @@ async fn a_forgotten_transaction_that_the_resource_manager_holds_is_not_rolled_b
     let (participant, peer) = world.start_with(options(&world)).await;
     let (done, tombstone) = (transaction(1), transaction(300));
     promise_and_commit(&peer, 1).await.unwrap();
-    eventually("remembered", || remembered(&world) == [done].into()).await;
+    eventually("remembered", || list_stored_branches(&world) == [done].into()).await;
     send_watermark(&peer, 100).await.unwrap();
-    eventually("forgotten", || remembered(&world).is_empty()).await;
+    eventually("forgotten", || list_stored_branches(&world).is_empty()).await;
     peer.abort(tombstone).await.unwrap();
     participant.shutdown().await;
     world.crash(0);
@@ -245,7 +245,11 @@ async fn run_process(world: &World, history: &mut SentAnswers) -> Option<()> {
         history.acknowledged.push(n);
         if n % 12 == 0 {
             send_watermark(&peer, n - 1).await.ok()?;
-            let kept = || remembered(world).iter().all(|tx| *tx >= transaction(n - 1));
+            let kept = || {
+                list_stored_branches(world)
+                    .iter()
+                    .all(|tx| *tx >= transaction(n - 1))
+            };
             tokio::select! {
                 () = eventually("forgotten", kept) => history.forgot = true,
                 _ = participant.stopped() => return None,

@@ -24,7 +24,7 @@ use crate::support::{
     Script, Scripts, TIMEOUT, World, commit, connect_with_retry, start_server, take_lamp, transaction, yes,
 };
 
-async fn refused(options: MariaDbOptions) -> ConnectError {
+async fn expect_connect_error(options: MariaDbOptions) -> ConnectError {
     MariaDb::connect_with(options)
         .await
         .err()
@@ -70,7 +70,7 @@ async fn wrong_settings_are_reported_with_their_remedies() {
     ]);
     let world = World::at(&server.url(""), "wrong_settings").await;
     world.run("set global read_only = 1").await;
-    let error = refused(world.options()).await;
+    let error = expect_connect_error(world.options()).await;
     let ConnectError::Server(ServerError::Settings(wrong)) = &error else {
         panic!("{error}");
     };
@@ -101,7 +101,7 @@ async fn wrong_settings_are_reported_with_their_remedies() {
 
     server.set(&[("version", "8.0.36")]);
     server.restart().unwrap();
-    let error = refused(world.options()).await.to_string();
+    let error = expect_connect_error(world.options()).await.to_string();
     assert!(error.contains("not MariaDB; its version is 8.0.36"), "{error}");
 }
 
@@ -160,14 +160,14 @@ async fn missing_privileges_are_reported_with_the_grant() {
         .await;
     let mut options = world.options();
     options.url = options.url.replace("root@", "no_rights@");
-    let error = refused(options.clone()).await;
+    let error = expect_connect_error(options.clone()).await;
     let ConnectError::Server(ServerError::Table { sql, .. }) = &error else {
         panic!("{error}");
     };
     world.run(sql).await;
     world.reserving_with(options.clone()).await;
     options.url.truncate(options.url.len() - "no_rights".len());
-    let error = refused(options).await.to_string();
+    let error = expect_connect_error(options).await.to_string();
     assert!(error.contains("names no database"), "{error}");
 }
 
@@ -255,7 +255,7 @@ async fn a_changed_password_needs_no_restart() {
     let mut options = world.options();
     options.url = options.url.replace("root@", "password_user@");
     options.password_file = Some(file.clone());
-    let error = refused(options.clone()).await.to_string();
+    let error = expect_connect_error(options.clone()).await.to_string();
     assert!(error.contains("cannot read the password"), "{error}");
     set("first").await;
     fs::write(&file, "first\n").unwrap();
@@ -454,7 +454,7 @@ async fn a_missing_authentication_plugin_is_reported_with_the_remedy() {
         }
     });
     let error = connect_with_retry(|| async {
-        match refused(world.options()).await {
+        match expect_connect_error(world.options()).await {
             error @ ConnectError::Connection(ConnectionError::TimedOut) => Err(error),
             error => Ok(error.to_string()),
         }

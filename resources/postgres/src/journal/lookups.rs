@@ -1,4 +1,4 @@
-//! Queries for the state of one transaction. The first column of each row names the query that has returned it.
+//! Queries for the state of one transaction. In a lookup of several queries, the first column of each row names its query.
 
 use unanimo_participant::TransactionId;
 

@@ -219,10 +219,10 @@ impl VotingRun {
         missing_votes: &MissingVotes,
     ) -> BTreeSet<u8> {
         let excused = |(at, last): (&u8, &Time)| {
-            let asked_again = now <= last + attempt;
+            let called_recently = now <= last + attempt;
             let answered = self.counted.contains(at) || self.ignored.contains(at);
             let silent = !answered && !missing_votes.owes_reply(*at, node, id, self.request_hash);
-            (asked_again && silent).then_some(*at)
+            (called_recently && silent).then_some(*at)
         };
         self.asked.iter().filter_map(excused).collect()
     }

@@ -7,7 +7,7 @@ use crate::message::RefusalReason;
 
 /// Duration of the voting phase, and the retry interval.
 const VOTING: u64 = 1_000;
-const ATTEMPT: u64 = 500;
+const RETRY_INTERVAL: u64 = 500;
 
 /// `t5` at `c1` with the members `p1` and `p2`, starting at time 0.
 struct DeadlineScenario {
@@ -101,7 +101,7 @@ impl DeadlineScenario {
             node: C1,
             transaction: t(5),
             voting: VOTING,
-            attempt: ATTEMPT,
+            attempt: RETRY_INTERVAL,
         });
         let decision = Decision::Abort(AbortReason::DeadlinePassed { missing });
         let applied = CommandResult::Decided(record(decision.clone()));
