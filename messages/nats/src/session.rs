@@ -154,8 +154,17 @@ impl Connection {
 }
 
 fn parse_servers(url: &str) -> Result<Vec<ServerAddr>, Failure> {
+    if has_comma_in_credentials(url) {
+        return Err(bad_url());
+    }
     let servers: Result<Vec<ServerAddr>, _> = url.split(',').map(|one| one.trim().parse()).collect();
     servers.map_err(|_| bad_url())
+}
+
+/// The part before such a comma would be taken for a host, and so be resolved and logged.
+fn has_comma_in_credentials(url: &str) -> bool {
+    let mut credentials = url.split("://").filter_map(|rest| rest.split_once('@'));
+    credentials.any(|(credentials, _)| credentials.contains(','))
 }
 
 /// Strips the credentials from the URLs, because the client logs URLs.
@@ -171,7 +180,7 @@ fn strip_credentials(servers: &[ServerAddr]) -> Result<Vec<ServerAddr>, Failure>
 
 /// Replaces the URL parser's error, which may quote the password.
 fn bad_url() -> Failure {
-    let reason = "invalid NATS URL: write tls://user:password@host:port, and %2C for a comma in the password";
+    let reason = "invalid NATS URL: write tls://user:password@host:port for each server, and %2C for a comma in a password or token";
     Failure::Refused(reason.to_owned())
 }
 
@@ -233,6 +242,20 @@ pub(crate) mod tests {
         client.write_all(b"PONG\r\n").await.unwrap();
         client.flush().await.unwrap();
         client
+    }
+
+    #[test]
+    fn a_part_of_a_token_is_not_taken_for_a_host() {
+        for (url, servers) in [
+            ("nats://sec,ret@a", None),
+            ("sec,ret@a", None),
+            ("nats://a,nats://user:12,34@b", None),
+            ("nats://sec%2Cret@a,b", Some(2)),
+            ("nats://a, nats://secret@b", Some(2)),
+            ("secret@a,secret@b", Some(2)),
+        ] {
+            assert_eq!(parse_servers(url).ok().map(|all| all.len()), servers, "{url}");
+        }
     }
 
     #[tokio::test]
