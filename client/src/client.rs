@@ -1,7 +1,6 @@
 //! The client of a cluster.
 
 use std::collections::BTreeSet;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Once};
 use std::time::Duration;
 
@@ -30,6 +29,7 @@ use crate::new_ids::{NEW_IDS, new_id, wrong_clock};
 use crate::node::{Connection, NodeClient};
 use crate::nodes::Nodes;
 use crate::retry_failure::{RetryFailure, with_commit_caveat};
+use crate::warnings::Warnings;
 use crate::{CallError, ClientError, ClientOptions, CommitError, SubmitError};
 
 /// Names of the client's spans. Each span covers all attempts of a call.
@@ -41,8 +41,7 @@ const COMMIT: &str = "Coordinator/Commit";
 pub struct Client {
     options: Arc<ClientOptions>,
     attempts: Attempts,
-    /// Whether the warning about a shortened voting phase has been logged.
-    voting_limit_logged: Arc<AtomicBool>,
+    warnings: Arc<Warnings>,
 }
 
 impl Client {
@@ -118,7 +117,7 @@ impl Client {
         Ok(Self {
             options,
             attempts,
-            voting_limit_logged: Arc::default(),
+            warnings: Arc::default(),
         })
     }
 
@@ -491,12 +490,16 @@ impl Client {
         whole_milliseconds(self.options.voting_timeout.unwrap_or_default())
     }
 
+    pub(crate) fn warnings(&self) -> &Arc<Warnings> {
+        &self.warnings
+    }
+
     /// Logs once if the cluster grants a shorter voting phase than requested.
     fn note_granted(&self, granted_ms: u32) {
         let asked_ms = self.voting_timeout_ms();
-        if (1..asked_ms).contains(&granted_ms) && !self.voting_limit_logged.swap(true, Ordering::Relaxed) {
-            let cluster = &self.options.cluster;
-            tracing::warn!(%cluster, asked_ms, granted_ms, "voting phase shortened: the cluster's limit is below ClientOptions::voting_timeout");
+        if (1..asked_ms).contains(&granted_ms) {
+            self.warnings
+                .log_voting_limit(&self.options.cluster, asked_ms, granted_ms);
         }
     }
 

@@ -22,6 +22,7 @@ use unanimo_proto::{
 use unanimo_trace::{Span, TraceContext};
 
 use crate::attempts::MAX_TIMEOUT;
+use crate::warnings::Warnings;
 use crate::{CallError, Client, CommitError, Doom};
 
 /// Timeout for aborting a dropped transaction. Participants that the abort does not reach release their work at the transaction's deadline.
@@ -54,6 +55,7 @@ struct SharedTransaction {
     deadline: Timestamp,
     ends: Instant,
     progress: Mutex<Progress>,
+    warnings: Arc<Warnings>,
 }
 
 /// The state of the transaction, from the replies so far.
@@ -103,6 +105,7 @@ impl InteractiveTransaction {
             deadline: now.after(timeout),
             ends: Instant::now() + timeout.min(MAX_TIMEOUT),
             progress: Mutex::default(),
+            warnings: Arc::clone(client.warnings()),
         };
         Self {
             client,
@@ -224,7 +227,7 @@ impl Drop for InteractiveTransaction {
                 sleep(delay).await;
             }
             if let Err(error) = client.abort(transaction, &participants, ABORT_TIMEOUT).await {
-                tracing::warn!(%transaction, %error, "cannot abort a dropped transaction; participants release its work at the deadline");
+                client.warnings().log_failed_abort(transaction, &error);
             }
         });
     }
@@ -257,7 +260,9 @@ impl SharedTransaction {
         let doom = match reported {
             Ok(report) => {
                 if let Some(time) = hold_of(headers) {
-                    progress.note_hold(self.transaction, &report.participant, (called, time));
+                    self.warnings
+                        .log_hold_limit(self.transaction, &report.participant, time);
+                    progress.note_hold(&report.participant, called, time);
                 }
                 progress.note_report(report)
             }
@@ -288,17 +293,11 @@ impl SharedTransaction {
 }
 
 impl Progress {
-    fn note_hold(
-        &mut self,
-        transaction: TransactionId,
-        participant: &ParticipantId,
-        (called, time): (Instant, Duration),
-    ) {
+    fn note_hold(&mut self, participant: &ParticipantId, called: Instant, time: Duration) {
         let ends = called + time;
         if self.earliest_hold.as_ref().is_some_and(|hold| hold.ends <= ends) {
             return;
         }
-        tracing::warn!(%transaction, %participant, ?time, "participant releases its work before the transaction's deadline");
         self.earliest_hold = Some(Hold {
             participant: participant.clone(),
             time,

@@ -55,6 +55,7 @@ mod nodes;
 mod options;
 mod preference;
 mod retry_failure;
+mod warnings;
 
 pub use client::Client;
 pub use error::{CallError, ClientError, CommitError, Doom, SubmitError};

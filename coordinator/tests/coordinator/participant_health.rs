@@ -266,3 +266,19 @@ async fn an_address_that_another_service_has_taken_over_is_avoided_and_logged_on
         "{logged:?}"
     );
 }
+
+#[tokio::test]
+async fn a_rejected_decision_is_not_logged_at_each_retry() {
+    let log = Log::start();
+    let cluster = TestCluster::start(1).await;
+    let a = TestParticipant::start(&cluster, "a").await;
+    a.change(|a| a.violations = 8);
+    submit(&cluster.coordinator(0).await, &a, 0).await.unwrap();
+    eventually("the retries", async || {
+        (a.behaviour().violations == 0).then_some(())
+    })
+    .await;
+    // After a stall the delivery may start again.
+    let lines = log.lines(&["rejected the recorded decision"]);
+    assert!((1..=3).contains(&lines.len()), "{lines:?}");
+}

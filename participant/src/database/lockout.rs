@@ -15,6 +15,8 @@ use crate::ResourceError;
 #[derive(Debug, Default)]
 pub struct LoginWatch {
     has_failed: AtomicBool,
+    /// Whether an error was logged since the last success. A cancelled login fails without one.
+    has_logged: AtomicBool,
 }
 
 /// Drop guard: records the result of a login, also if the caller's timeout cancels it.
@@ -41,10 +43,11 @@ impl LoginWatch {
             has_failed: true,
         };
         let connection = login.await.inspect_err(|error| {
-            if !self.has_failed() {
+            if !self.has_logged.swap(true, Ordering::Relaxed) {
                 tracing::warn!(error = error_chain(error), "cannot open a database connection");
             }
         })?;
+        self.has_logged.store(false, Ordering::Relaxed);
         guard.has_failed = false;
         drop(guard);
         Ok(connection)

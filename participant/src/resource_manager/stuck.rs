@@ -14,6 +14,7 @@ use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
 use tokio::time::Instant;
 use unanimo_core::{ParticipantId, TransactionId};
+use unanimo_trace::FailureLog;
 
 use crate::StopReason;
 
@@ -117,6 +118,9 @@ pub(crate) struct StuckBranches {
     released: Notify,
     /// Notified when a branch is set aside.
     newly_set_aside: Notify,
+    /// Rate limits, because in an outage of the resource manager every branch gets stuck.
+    alarm_log: FailureLog,
+    recovery_log: FailureLog,
 }
 
 struct StuckState {
@@ -166,6 +170,8 @@ impl StuckBranches {
             count: AtomicUsize::new(0),
             released: Notify::new(),
             newly_set_aside: Notify::new(),
+            alarm_log: FailureLog::default(),
+            recovery_log: FailureLog::default(),
         }
     }
 
@@ -192,8 +198,10 @@ impl StuckBranches {
         (stuck.call, stuck.error) = (call, error);
         if stuck.retry == RetryState::Running && stuck.since.elapsed() >= ALARM_AFTER {
             stuck.retry = RetryState::Alarmed;
-            tracing::error!(participant = %self.participant, %transaction, %call, error = %stuck.error,
-                "resource manager keeps failing to finish a branch; retrying, other branches are not affected");
+            if let Some(omitted) = self.alarm_log.admit() {
+                tracing::error!(participant = %self.participant, %transaction, %call, error = %stuck.error, omitted,
+                    "resource manager keeps failing to finish a branch; retrying");
+            }
         }
         self.recount(&branches);
     }
@@ -271,8 +279,10 @@ impl StuckBranches {
         let stuck = branches.remove(&transaction);
         self.recount(&branches);
         drop(branches);
-        if stuck.is_some_and(|stuck| stuck.retry != RetryState::Running) {
-            tracing::info!(participant = %self.participant, %transaction, "branch is no longer stuck");
+        if stuck.is_some_and(|stuck| stuck.is_alarming())
+            && let Some(omitted) = self.recovery_log.admit()
+        {
+            tracing::info!(participant = %self.participant, %transaction, omitted, "branch is no longer stuck");
         }
     }
 

@@ -48,7 +48,7 @@ pub(crate) fn service(
 }
 
 /// Calls the participant's service as part of a transaction.
-async fn call(
+pub(crate) async fn call(
     layer: TransactionLayer,
     participant: &Participant,
     operations: &'static str,

@@ -16,6 +16,7 @@ mod interactive;
 mod join;
 #[path = "../../../coordinator/tests/coordinator/load_balancer.rs"]
 mod load_balancer;
+mod log_limits;
 mod messages;
 mod metrics;
 mod recovery;

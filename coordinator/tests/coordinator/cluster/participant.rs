@@ -65,6 +65,8 @@ pub(crate) struct Behaviour {
     pub(crate) acknowledges: bool,
     /// Refuses decisions until an operator settles the branch.
     pub(crate) sets_aside: bool,
+    /// The number of further decisions that it refuses as violations.
+    pub(crate) violations: u32,
     /// The journal position that it reports when it acknowledges a Commit.
     pub(crate) acknowledges_at: Option<u64>,
     /// The generation in its votes.
@@ -135,6 +137,7 @@ impl TestParticipant {
             promise: prepare_reply::Promise::Unspecified,
             acknowledges: true,
             sets_aside: false,
+            violations: 0,
             acknowledges_at: None,
             generation: 1,
             poses_as: None,
@@ -235,6 +238,10 @@ impl TestParticipant {
         }
         if self.behaviour.borrow().sets_aside {
             return Err(refusal(ErrorReason::BadState, "waits for an operator"));
+        }
+        if self.behaviour.borrow().violations > 0 {
+            self.change(|now| now.violations -= 1);
+            return Err(refusal(ErrorReason::Violation, "scripted violation"));
         }
         if self.behaviour.borrow().acknowledges {
             Ok(())

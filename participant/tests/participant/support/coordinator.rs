@@ -50,6 +50,7 @@ struct CoordinatorState {
     /// The commit and abort requests of initiators.
     commits: Vec<v1::CommitTransactionRequest>,
     aborts: Vec<v1::AbortTransactionRequest>,
+    refuses_aborts: bool,
 }
 
 /// Registrations that are held before they are answered.
@@ -117,6 +118,10 @@ impl FakeCoordinator {
 
     pub(crate) fn refuse_registration(&self, reason: Option<ErrorReason>) {
         self.state.lock().unwrap().refuse_registration = reason;
+    }
+
+    pub(crate) fn refuse_aborts(&self) {
+        self.state.lock().unwrap().refuses_aborts = true;
     }
 
     pub(crate) fn overtake_registrations(&self, positions: u64) {
@@ -305,7 +310,11 @@ impl Coordinator for CoordinatorService {
         request: Request<v1::AbortTransactionRequest>,
     ) -> Result<Response<v1::AbortTransactionReply>, Status> {
         let request = request.into_inner();
-        self.0.lock().unwrap().aborts.push(request.clone());
+        let mut state = self.0.lock().unwrap();
+        state.aborts.push(request.clone());
+        if state.refuses_aborts {
+            return Err(refusal(ErrorReason::Malformed, "scripted refusal"));
+        }
         Ok(Response::new(v1::AbortTransactionReply {
             cluster: CLUSTER.to_owned(),
             transaction: request.transaction,

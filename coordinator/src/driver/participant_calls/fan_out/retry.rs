@@ -40,6 +40,7 @@ impl Retry {
         mut failed: Option<FailedAttempt>,
     ) -> Option<TransactionInput> {
         let mut backoff = call_backoff();
+        let mut has_logged_violation = false;
         loop {
             let FailedAttempt { permit, error } = match failed.take() {
                 Some(failed) => failed,
@@ -63,7 +64,7 @@ impl Retry {
                     }
                 }
             };
-            self.report(&error);
+            self.report(&error, &mut has_logged_violation);
             // The failure is not reported to the delivery window, because the participant may answer at another address.
             if can_fail_over(&error) {
                 continue;
@@ -90,7 +91,8 @@ impl Retry {
         }
     }
 
-    fn report(&self, error: &Status) {
+    /// Counts and logs a failure. A violation is logged once, because it repeats until an operator acts.
+    fn report(&self, error: &Status, has_logged_violation: &mut bool) {
         let (tx, participant) = (self.messages.transaction, &self.participant);
         self.failures.add(participant, error);
         match &self.call {
@@ -99,6 +101,9 @@ impl Retry {
             }
             MemberCall::Deliver { decision } if reason_of(error) == Some(ErrorReason::Violation) => {
                 metrics::count_alarm(Alarm::DecisionRefused);
+                if std::mem::replace(has_logged_violation, true) {
+                    return;
+                }
                 tracing::error!(
                     transaction = %tx, %participant, %decision, error = describe(error),
                     "participant rejected the recorded decision; retrying. After the loss of a cluster, a refused Commit is harmless if \

@@ -1,0 +1,48 @@
+//! Warnings that every transaction of a client would repeat. Mismatched settings are logged once, failures with a rate limit.
+
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use unanimo_core::{ClusterId, ParticipantId, TransactionId};
+use unanimo_trace::FailureLog;
+
+use crate::CallError;
+
+#[derive(Default)]
+pub(crate) struct Warnings {
+    has_logged_voting_limit: AtomicBool,
+    /// The participants whose hold limit has been logged.
+    hold_limits: Mutex<BTreeSet<ParticipantId>>,
+    failed_aborts: FailureLog,
+}
+
+impl Warnings {
+    pub(crate) fn log_voting_limit(&self, cluster: &ClusterId, asked_ms: u32, granted_ms: u32) {
+        if !self.has_logged_voting_limit.swap(true, Ordering::Relaxed) {
+            tracing::warn!(%cluster, asked_ms, granted_ms,
+                "voting phase shortened: the cluster's limit is below ClientOptions::voting_timeout");
+        }
+    }
+
+    pub(crate) fn log_hold_limit(
+        &self,
+        transaction: TransactionId,
+        participant: &ParticipantId,
+        time: Duration,
+    ) {
+        let mut logged = self.hold_limits.lock().unwrap_or_else(PoisonError::into_inner);
+        if logged.insert(participant.clone()) {
+            tracing::warn!(%transaction, %participant, ?time,
+                "participant releases its work before the transaction's deadline; shorten the timeout, or raise its joined_for_at_most");
+        }
+    }
+
+    pub(crate) fn log_failed_abort(&self, transaction: TransactionId, error: &CallError) {
+        if let Some(omitted) = self.failed_aborts.admit() {
+            tracing::warn!(%transaction, %error, omitted,
+                "cannot abort a dropped transaction; participants release its work at the deadline");
+        }
+    }
+}
