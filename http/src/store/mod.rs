@@ -197,12 +197,18 @@ pub(crate) async fn roll_back<C: Connection>(mut lease: Lease<C>) {
     }
 }
 
-/// Like [`roll_back`], but first clears the connection's statement cache. The handler may have failed on a cached statement that a
-/// migration has invalidated, and sqlx 0.8 never evicts such a statement.
+/// Like [`roll_back`], but also discards session state on which the handler may have failed, or later ones would.
 pub(crate) async fn roll_back_failure<C: Connection>(mut lease: Lease<C>) {
-    let forgotten = with_default_timeout(lease.connection.forget_statements()).await;
-    if forgotten.is_ok() {
-        roll_back(lease).await;
+    let sql = &mut lease.connection;
+    match sql.dialect() {
+        // A migration may have invalidated a cached statement, and sqlx 0.8 never evicts it.
+        Dialect::Postgres => {
+            if with_default_timeout(sql.forget_statements()).await.is_ok() {
+                roll_back(lease).await;
+            }
+        }
+        // Temporary tables and user locks survive a rollback, so the connection is closed. The rollback frees the key before the response.
+        Dialect::MariaDb => _ = with_default_timeout(mariadb::roll_back(sql)).await,
     }
 }
 

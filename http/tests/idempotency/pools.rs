@@ -1,4 +1,4 @@
-//! The layer on an sqlx pool, and cached statements after a migration.
+//! The layer on an sqlx pool, and the session state that a failed handler leaves.
 
 use axum::Router;
 use axum::extract::Path;
@@ -9,7 +9,8 @@ use sqlx::{Connection as _, PgConnection};
 use unanimo_http::{Caller, Dialect, Idempotency, Transaction};
 use unanimo_messages::{PostgresConnection, PostgresConnector};
 
-use crate::shop::{Shop, order, send};
+use crate::session::Session;
+use crate::shop::{Shop, long_timeouts, order, send};
 use crate::world::World;
 
 /// Places an order within a savepoint of the layer's transaction.
@@ -114,4 +115,19 @@ async fn a_failed_handler_leaves_no_outdated_statements_in_a_connector() {
         .route("/orders/{number}/{plan}", post(read))
         .layer(Idempotency::new(connector, Caller::anonymous()));
     assert_recovers_from_migration(&shop, &process).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_failed_handler_leaves_no_temporary_table() {
+    async fn create(mut sql: Transaction<Session>, Path(status): Path<u16>) -> StatusCode {
+        sql.run("create temporary table work (a int)").await.unwrap();
+        StatusCode::from_u16(status).unwrap()
+    }
+    for shop in Shop::both("temporary_table").await {
+        let process = Router::new()
+            .route("/orders/1/{status}", post(create))
+            .layer(shop.layer(long_timeouts()));
+        assert_eq!(send(&process, order(1, "500")).await.status, 500);
+        assert_eq!(send(&process, order(1, "201")).await.status, 201);
+    }
 }
