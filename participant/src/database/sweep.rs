@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use metrics::Counter;
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
@@ -35,6 +36,7 @@ pub async fn sweep<F: Future<Output = Result<(), ResourceError>>>(
     interval: Duration,
     aborts: impl Future<Output = Result<(), ResourceError>>,
     check: impl Fn() -> F,
+    failed_checks: &Counter,
 ) {
     let aborted = Notify::new();
     let aborting = async {
@@ -46,6 +48,7 @@ pub async fn sweep<F: Future<Output = Result<(), ResourceError>>>(
     let checking = async {
         loop {
             if let Err(error) = check().await {
+                failed_checks.increment(1);
                 tracing::warn!(%participant, %error, "cannot check the promises; retrying");
             }
             if timeout(interval, aborted.notified()).await.is_ok() {
@@ -78,7 +81,14 @@ mod tests {
                 sleep(Duration::from_secs(seconds)).await;
                 Err(ResourceError::unavailable("timed out"))
             };
-            sweep(&"stock".parse().unwrap(), Duration::from_secs(10), aborts, check).await;
+            sweep(
+                &"stock".parse().unwrap(),
+                Duration::from_secs(10),
+                aborts,
+                check,
+                &Counter::noop(),
+            )
+            .await;
             assert_eq!(checks.get(), expected);
         }
     }

@@ -70,8 +70,8 @@ impl Metrics {
         metrics
     }
 
-    pub(crate) fn count_failed_sweep(&self) {
-        self.failed_sweeps.increment(1);
+    pub(crate) fn failed_sweeps(&self) -> &Counter {
+        &self.failed_sweeps
     }
 
     #[allow(

@@ -46,7 +46,7 @@ use journal::ReservationJournal;
 /// Each method runs in a separate SQL transaction, which also records that it has run: a committed method is never repeated, and an
 /// uncommitted one leaves no changes. Use an enum if there are several kinds of operations. If `reserve` makes a choice, such as a seat,
 /// it has to store the choice in a table of the service, with [`Sql::transaction`] as the key. With
-/// [`confirm_linger`](Self::confirm_linger), several confirms share an SQL transaction.
+/// [`confirm_linger`](Self::confirm_linger), several confirms share an SQL transaction, as those of all holds in one order do.
 pub trait Reservation: Send + Sync + 'static {
     /// An operation of a transaction, as initiators send it.
     ///
@@ -112,7 +112,7 @@ pub trait Reservation: Send + Sync + 'static {
     /// - Effects become visible that much later, also to `reserve`. After a final No, `reserve` runs again behind the waiting confirms of
     ///   its own process. It can still miss those of other processes.
     /// - In a batch, `confirm` gets error 1205 instead of waiting for a lock. After any error the batch rolls back, and its confirms run
-    ///   again individually. Batching backs off while batches keep failing.
+    ///   again individually. Batching backs off while batches keep failing. A `confirm` must release its `GET_LOCK` after an error, too.
     /// - A faulty `confirm` affects its whole batch. If it hangs, all wait. If it commits, or succeeds after a rollback or a deadlock, all
     ///   are set aside, with the exception that [`confirm`](Self::confirm) names, and the process stops batching.
     fn confirm_linger(&self) -> Option<Duration> {

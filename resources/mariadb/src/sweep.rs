@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use futures::TryFutureExt as _;
 use unanimo_participant::database::{abort_interrupted, count_lost, count_reappeared, sweep};
 use unanimo_participant::{ResourceError, TransactionId};
 
@@ -95,10 +94,9 @@ pub(crate) fn spawn_sweeps(source: &Arc<impl PromiseSource>, interval: Duration)
             // kill that process's connections.
             if source.database().has_taken_over() {
                 let participant = &source.database().names().participant;
-                let check = || {
-                    check_promises(&*source, &metrics, &ages).inspect_err(|_| metrics.count_failed_sweep())
-                };
-                sweep(participant, interval, source.abort_interrupted(), check).await;
+                let check = || check_promises(&*source, &metrics, &ages);
+                let aborts = source.abort_interrupted();
+                sweep(participant, interval, aborts, check, metrics.failed_sweeps()).await;
             }
         }
     });

@@ -18,6 +18,8 @@ const WRONG_STATE: u16 = 1399;
 /// A null value in a `not null` column. In the `participant` column of a promise it means that this process has lost its liveness lock, or
 /// that the transaction is closed.
 const NO_PARTICIPANT: u16 = 1048;
+/// The table exists already.
+pub(crate) const TABLE_EXISTS: u16 = 1050;
 /// The table does not exist.
 pub(crate) const NO_TABLE: u16 = 1146;
 /// There is no such savepoint.
@@ -130,6 +132,8 @@ fn classify(cause: &(dyn Error + 'static)) -> Option<ErrorClass> {
             // A migration has rebuilt a table after the transaction's snapshot, or keeps outdating a prepared statement.
             1412 | 1615 => ErrorClass::Busy,
             code if EXHAUSTED.contains(&code) => ErrorClass::Busy,
+            // A forbidden file has the same code as a read-only server.
+            1290 if error.message.contains("--secure-file-priv") => ErrorClass::Refused,
             // The server is shutting down, has killed the connection, is read-only, or is cut off from its Galera cluster, or the result of
             // a commit is unknown.
             1053 | 1927 | 1290 | 1836 | 1047 | 1180 => ErrorClass::Unavailable,
@@ -149,9 +153,9 @@ fn classify(cause: &(dyn Error + 'static)) -> Option<ErrorClass> {
 }
 
 /// Logs an error unless it is routine, as constraint violations and lock conflicts are.
-pub(crate) fn log_if_fault(transaction: TransactionId, error: &BoxError) {
+pub(crate) fn log_if_fault(transaction: TransactionId, error: &(dyn Error + 'static)) {
     // Class 42 of `SQLSTATE` covers syntax and privileges.
-    if let Some(ServerError { code, message, state }) = causes(&**error).find_map(|one| one.downcast_ref())
+    if let Some(ServerError { code, message, state }) = causes(error).find_map(|one| one.downcast_ref())
         && (state.starts_with("42") || EXHAUSTED.contains(code))
     {
         log_sql_fault(transaction, message, &code.to_string());

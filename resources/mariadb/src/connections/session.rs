@@ -1,6 +1,7 @@
 //! An open SQL transaction, with checks that the operation does not end it.
 
-use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use mysql_async::prelude::{FromRow, Queryable as _};
 use mysql_async::{Params, Row};
@@ -8,7 +9,7 @@ use tokio::sync::{OwnedMutexGuard, OwnedSemaphorePermit};
 use unanimo_participant::TransactionId;
 
 use super::checked::CheckedConnection;
-use super::failure::{BoxError, Failure, log_if_fault};
+use super::failure::{BoxError, Failure, TABLE_EXISTS, log_if_fault};
 use super::pool::Lease;
 use super::sql::Sql;
 
@@ -49,6 +50,10 @@ impl<'a> From<&'a String> for Start<'a> {
 /// An open SQL transaction. Dropping it closes the connection, and the server rolls back, unless the branch is prepared.
 pub(crate) struct Session {
     lease: Lease,
+    /// Whether the connection must not be reused: see [`Session::check_leftover_table`].
+    is_stale: AtomicBool,
+    /// The transaction of the first method that the service has run, for the log.
+    transaction: OnceLock<TransactionId>,
 }
 
 impl Session {
@@ -58,7 +63,11 @@ impl Session {
         start: Start<'_>,
     ) -> Result<(Self, Vec<R>), Failure> {
         let has_begun = std::mem::take(&mut lease.has_begun);
-        let session = Self { lease };
+        let session = Self {
+            lease,
+            is_stale: AtomicBool::new(false),
+            transaction: OnceLock::new(),
+        };
         if matches!(start, Start::Early | Start::EarlyWith(..)) && !has_begun {
             session.run(BEGIN).await?;
         }
@@ -81,19 +90,35 @@ impl Session {
     ) -> Result<T, Failure> {
         let mut connection = self.connection()?;
         connection.usable().map_err(Failure::of_guard)?;
-        let fail = |error| {
-            log_if_fault(transaction, &error);
-            Failure::of_operation(error)
-        };
-        let result = method(Sql {
+        self.transaction.get_or_init(|| transaction);
+        let sql = Sql {
             connection,
             transaction,
-        })
-        .await
-        .map_err(fail)?;
-        let drained = self.connection()?.drain().await;
-        drained.map_err(|error| fail(error.into()))?;
-        Ok(result)
+        };
+        let error = match method(sql).await {
+            Ok(result) => match self.connection()?.drain().await {
+                Ok(()) => return Ok(result),
+                Err(error) => error.into(),
+            },
+            Err(error) => error,
+        };
+        log_if_fault(transaction, &*error);
+        Err(self.check_leftover_table(Failure::of_operation(error)).await)
+    }
+
+    /// A temporary table survives a rollback, so a method that fails before it drops one would fail all later methods on the connection.
+    /// If that may be the cause of this failure, retires the connection, and makes the failure retryable.
+    async fn check_leftover_table(&self, failure: Failure) -> Failure {
+        if !failure.is_refusal(TABLE_EXISTS) {
+            return failure;
+        }
+        self.is_stale.store(true, Ordering::Relaxed);
+        match (failure, self.run(RELEASE_GUARD).await) {
+            // The method has committed, as by creating a permanent table, so a retry would repeat effects.
+            (_, Err(Failure::Ended)) => Failure::Ended,
+            (Failure::Refused(reason), Ok(())) if !self.lease.is_new => Failure::Busy(reason),
+            (failure, _) => failure,
+        }
     }
 
     /// Runs statements of this library.
@@ -131,6 +156,7 @@ impl Session {
         let then = then.map_or_else(String::new, |query| format!("{query}; "));
         let commit = format!("begin not atomic {RELEASE_GUARD}; {change}; commit; {begin}; {then}end");
         let committed = self.connection()?.run_prepared(&commit, values).await;
+        self.log_if_fault(&committed);
         let rows = committed.map_err(Failure::of_commit)?;
         self.lease.has_begun = true;
         Ok(rows)
@@ -153,7 +179,16 @@ impl Session {
         &self,
         statements: &str,
     ) -> Result<Vec<R>, Failure> {
-        convert(self.connection()?.run(statements).await)
+        let rows = self.connection()?.run(statements).await;
+        self.log_if_fault(&rows);
+        convert(rows)
+    }
+
+    /// Logs a fault of a statement that follows a service's method, because it may only cause a No.
+    fn log_if_fault<T>(&self, result: &Result<T, mysql_async::Error>) {
+        if let (Some(&transaction), Err(error)) = (self.transaction.get(), result) {
+            log_if_fault(transaction, error);
+        }
     }
 
     /// A setting for `set statement` that makes the statement lock the latest version of each row. Otherwise, with snapshot isolation,
@@ -181,9 +216,11 @@ impl Session {
         Arc::clone(&self.lease.permit)
     }
 
-    /// Returns the connection to the pool. The SQL transaction must have ended.
+    /// Returns the connection to the pool, unless it is stale. The SQL transaction must have ended.
     pub(crate) fn end(self) {
-        self.lease.release();
+        if !self.is_stale.into_inner() {
+            self.lease.release();
+        }
     }
 
     /// Closes the connection. A prepared branch stays at the server.

@@ -2,8 +2,10 @@
 
 use std::time::Instant;
 
+use unanimo_participant::ResourceManager;
+
 use crate::log;
-use crate::support::{Script, TIMEOUT, World, no};
+use crate::support::{Script, TIMEOUT, World, no, take_lamp};
 
 #[tokio::test]
 async fn faulty_sql_is_logged_but_a_routine_refusal_is_not() {
@@ -23,4 +25,27 @@ async fn faulty_sql_is_logged_but_a_routine_refusal_is_not() {
         }
     }
     assert_eq!(log::lines(&["routine refusal"]), 0);
+}
+
+#[tokio::test]
+async fn a_fault_in_the_librarys_own_statement_is_logged() {
+    async fn assert_logged(world: &World, manager: &impl ResourceManager, text: &str) {
+        let signal = format!("signal sqlstate 'HY000' set mysql_errno = 1021, message_text = '{text}'");
+        world
+            .run(&format!(
+                "create trigger fill before insert on unanimo_branches for each row {signal}"
+            ))
+            .await;
+        let (begun, mut number) = (Instant::now(), 0);
+        while log::lines(&["statement failed", text]) == 0 {
+            assert!(begun.elapsed() < TIMEOUT, "not logged: {text}");
+            number += 1;
+            no(manager, number, take_lamp()).await;
+        }
+    }
+    log::start();
+    let world = World::new("logged_own_faults").await;
+    assert_logged(&world, &world.reserving().await, "no room for a reservation").await;
+    let world = World::new("logged_own_faults_xa").await;
+    assert_logged(&world, &world.xa().await, "no room for a mark").await;
 }

@@ -29,6 +29,7 @@ mod silent_proxy;
 mod stray_commits;
 mod support;
 mod sweeps;
+mod temporary_tables;
 mod tls;
 mod traps;
 mod xa;

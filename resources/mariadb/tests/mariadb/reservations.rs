@@ -9,7 +9,8 @@ use unanimo_participant::{Bytes, Preparation, ResourceError, ResourceManager as 
 
 use crate::reserving_processes::ReservingProcess;
 use crate::support::{
-    Script, TIMEOUT, World, commit, connect_with_retry, freeze_clock, no, take_lamp, transaction, vote, yes,
+    Script, TIMEOUT, World, commit, connect_with_retry, freeze_clock, no, start_server, take_lamp,
+    transaction, vote, yes,
 };
 
 #[tokio::test]
@@ -406,4 +407,19 @@ async fn a_backlog_of_decisions_refuses_a_reservation_at_the_queue_deadline() {
     let refused = tokio::time::timeout(timeout * 3 / 4, manager.prepare(transaction(1), take_lamp())).await;
     let error = refused.unwrap().unwrap_err().to_string();
     assert!(error.contains("backlog of decisions"), "{error}");
+}
+
+#[tokio::test]
+async fn a_forbidden_file_is_a_final_no() {
+    let server = start_server(&[("secure-file-priv", "/usr")]);
+    let manager = World::at(&server.url(""), "forbidden_file")
+        .await
+        .reserving()
+        .await;
+    let export = Script::new(&["select 1 into outfile 'export'"]);
+    let reason = no(&manager, 1, export.bytes()).await;
+    assert!(
+        reason.contains("1290") && !reason.starts_with("busy:"),
+        "{reason}"
+    );
 }

@@ -125,7 +125,7 @@ impl<D: Driver> Session<D> {
         if commit_guard::has_refused(&error) {
             return Failure::Refused(commit_guard::REFUSED.to_owned());
         }
-        log_if_fault::<D>(self.transaction, &error);
+        self.log_if_fault(&error);
         self.is_stale |= is_stale::<D>(&*error);
         let may_be_outdated = !self.lease.is_pooled && is_type_mismatch::<D>(&*error);
         match Failure::of::<D>(error) {
@@ -138,6 +138,10 @@ impl<D: Driver> Session<D> {
             }
             failure => failure,
         }
+    }
+
+    pub(crate) fn log_if_fault(&self, error: &BoxError) {
+        log_if_fault::<D>(self.transaction, error);
     }
 
     /// The SQL that resets the role and the `search_path`, because an operation may have switched them to a tenant's. The statements return
@@ -211,7 +215,9 @@ impl<D: Driver> Session<D> {
         // After a failed statement, and outside of a transaction, `PREPARE TRANSACTION` reports success but prepares nothing. The mark
         // detects both cases, because its insert fails.
         let mark = self.mark(names, incarnation, request).await;
-        let mark = mark.map_err(explain_error::<D>)?;
+        let mark = mark
+            .inspect_err(|error| self.log_if_fault(error))
+            .map_err(explain_error::<D>)?;
         let probe =
             standby_barrier::probe::<D>().map_or_else(String::new, |probe| format!("; select {probe}"));
         // Sent together, because a separate reply to the mark would wake this process unnecessarily while the server waits for the disk.
@@ -222,7 +228,7 @@ impl<D: Driver> Session<D> {
                 standby_barrier::wait(server, reply.pop()).await?;
                 Ok(PrepareResult::Yes)
             }
-            Err(error) if was_prepared_before::<D>(&error) => Ok(PrepareResult::Duplicate),
+            Err(error) if was_prepared_before::<D>(&error, &prepared) => Ok(PrepareResult::Duplicate),
             // A migration has moved the table out of the schema that this session's statement names.
             Err(error) if are_marks_missing::<D>(&error) => {
                 self.is_stale = true;
@@ -232,7 +238,7 @@ impl<D: Driver> Session<D> {
                 )))
             }
             Err(error) => {
-                log_if_fault::<D>(self.transaction, &error);
+                self.log_if_fault(&error);
                 Err(explain_commit_error::<D>(error))
             }
         }
@@ -334,7 +340,8 @@ impl<D: Driver> Session<D> {
         if self.has_sent_commit {
             let rolled_back = self.rollback().await;
             if rolled_back.is_err() {
-                server.end_connection(&application).await?;
+                // The error of the rollback names the cause.
+                let _ = server.end_connection(&application).await;
             }
             return rolled_back;
         }
@@ -375,11 +382,15 @@ fn are_marks_missing<D: Driver>(error: &BoxError) -> bool {
     code == SqlState::UNDEFINED_TABLE.code() && message.contains(marks::TABLE)
 }
 
-fn was_prepared_before<D: Driver>(error: &BoxError) -> bool {
-    let Some(Cause::Server { code, table, .. }) = D::cause(&**error) else {
+/// The error's code does not suffice, because a deferred trigger of the service may raise the same.
+fn was_prepared_before<D: Driver>(error: &BoxError, global_id: &str) -> bool {
+    let Some(Cause::Server {
+        code, table, message, ..
+    }) = D::cause(&**error)
+    else {
         return false;
     };
-    code == SqlState::DUPLICATE_OBJECT.code()
+    code == SqlState::DUPLICATE_OBJECT.code() && message.contains(global_id)
         || code == SqlState::UNIQUE_VIOLATION.code() && table == Some(marks::TABLE)
 }
 

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
-use unanimo_participant::database::{count_lost, count_reappeared};
+use unanimo_participant::database::{count_lost, count_reappeared, sweep};
 use unanimo_participant::{ResourceError, TransactionId};
 
 use super::start::StartCheck;
@@ -41,14 +42,19 @@ impl<D: Driver> PromiseSweep<D> {
         }
     }
 
-    /// Checks the promises, and updates the metrics. Does not roll back those that have reappeared, because this run may have committed
-    /// them.
-    pub(crate) async fn check_promises(&self) -> Result<(), ResourceError> {
-        let checked = self.compare_with_server().await;
-        checked.inspect_err(|_| self.metrics.count_failed_sweep())
+    /// Runs one round: see [`sweep`].
+    pub(crate) async fn run(
+        &self,
+        interval: Duration,
+        aborts: impl Future<Output = Result<(), ResourceError>>,
+    ) {
+        let (participant, check) = (&self.server.names.participant, || self.check_promises());
+        sweep(participant, interval, aborts, check, self.metrics.failed_sweeps()).await;
     }
 
-    async fn compare_with_server(&self) -> Result<(), ResourceError> {
+    /// Checks the promises, and updates the metrics. Does not roll back those that have reappeared, because this run may have committed
+    /// them.
+    async fn check_promises(&self) -> Result<(), ResourceError> {
         let before = self.branches.promised();
         let open = self.list().await?;
         let list_again = async { Ok(self.own(&self.list().await?)) };

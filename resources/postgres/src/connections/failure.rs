@@ -30,6 +30,7 @@ impl Failure {
                 // Omits the error's details, which may contain data of other customers.
                 let text = format!("{message} ({code})");
                 match classify(&code) {
+                    ErrorClass::Unavailable if has_wrong_parameters::<D>(&*error) => Self::Refused(text),
                     ErrorClass::Unavailable => Self::Unavailable(error),
                     ErrorClass::Refused if !is_stale::<D>(&*error) => Self::Refused(text),
                     ErrorClass::Busy | ErrorClass::Refused => Self::Refused(format!("{BUSY} {text}")),
@@ -88,10 +89,18 @@ pub(crate) fn log_if_fault<D: Driver>(transaction: TransactionId, error: &BoxErr
     // Syntax or privileges, exhausted resources, IO errors, internal errors.
     const CLASSES: [&str; 4] = ["42", "53", "58", "XX"];
     if let Some(Cause::Server { code, message, .. }) = causes(&**error).find_map(D::cause)
-        && CLASSES.iter().any(|class| code.starts_with(class))
+        && (CLASSES.iter().any(|class| code.starts_with(class)) || has_wrong_parameters::<D>(&**error))
     {
         log_sql_fault(transaction, message, &code);
     }
+}
+
+/// Whether a statement has too few or too many parameters, which sqlx does not check. A pooler reports lost connections with the same code.
+fn has_wrong_parameters<D: Driver>(error: &(dyn Error + 'static)) -> bool {
+    causes(error).any(|one| {
+        D::routine(one) == Some("exec_bind_message")
+            && matches!(D::cause(one), Some(Cause::Server { code, .. }) if code == SqlState::PROTOCOL_VIOLATION.code())
+    })
 }
 
 /// Whether a migration has changed the result of a cached statement: "cached plan must not change result type". A retry succeeds on a

@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use tokio::time::{timeout, timeout_at};
 use unanimo_core::{BUSY, Vote};
-use unanimo_participant::database::{EarlierRuns, HoldExpiry, abort_interrupted, admit_heartbeat, sweep};
+use unanimo_participant::database::{EarlierRuns, HoldExpiry, abort_interrupted, admit_heartbeat};
 use unanimo_participant::shared_journal::SharedState;
 use unanimo_participant::{BindingTable, Durable, LockHolder, Preparation, ResourceError, TransactionId};
 
@@ -435,9 +435,6 @@ async fn keep_sweeping<D: Driver>(database: Weak<Database<D>>, interval: Duratio
         let Some(database) = database.upgrade() else {
             return;
         };
-        let (participant, check) = (&database.server.names.participant, || {
-            database.sweep.check_promises()
-        });
-        sweep(participant, interval, database.abort_interrupted(), check).await;
+        database.sweep.run(interval, database.abort_interrupted()).await;
     }
 }

@@ -231,6 +231,7 @@ async fn execute<D: Driver>(
         let error = format!("the server did not answer within {TIMEOUT:?}");
         return Err(Failure::Unavailable(error.into()));
     };
+    let answered = answered.inspect_err(|error| session.log_if_fault(error));
     answered.map_err(|error| match D::cause(&*error) {
         Some(Cause::Server {
             code,

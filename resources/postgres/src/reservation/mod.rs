@@ -41,7 +41,7 @@ const REDO: &[u8] = &[2];
 /// Each method runs in a separate SQL transaction, which also records that it has run: a committed method is never repeated, and an
 /// uncommitted one leaves no changes. Use an enum if there are several kinds of operations. If `reserve` makes a choice, such as a seat, it
 /// has to store the choice in a table of the service. The key is [`Sql::transaction`] or, if the service uses [`Holds`], a field of the
-/// operation.
+/// operation. The confirms of all holds in one order share an SQL transaction.
 ///
 /// ```no_run
 /// use serde::Deserialize;

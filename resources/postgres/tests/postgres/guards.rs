@@ -263,3 +263,16 @@ async fn a_statement_that_the_driver_cannot_encode_is_a_final_no() {
     let names_cause = reason.contains("embedded null") || reason.contains("too many arguments");
     assert!(names_cause && !reason.starts_with("busy:"), "{reason}");
 }
+
+#[tokio::test]
+async fn a_missing_parameter_is_a_final_no() {
+    let postgres = World::new("missing_parameter").await.start().await;
+    let insert = Script::new(&["insert into seats values ($1, 'a')"]);
+    let reason = no(&postgres, 1, insert.bytes()).await;
+    assert!(
+        reason.contains("parameters") && !reason.starts_with("busy:"),
+        "{reason}"
+    );
+    let redo = yes(&postgres, 2, take_seat(1)).await;
+    postgres.commit(transaction(2), redo).await.unwrap();
+}

@@ -26,6 +26,7 @@ mod bindings;
 mod cancelled_begins;
 mod cancelled_waits;
 mod crashes;
+mod deferred_triggers;
 mod documented;
 mod duplicate_names;
 mod expired_holds;
