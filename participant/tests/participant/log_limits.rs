@@ -7,9 +7,8 @@ use std::time::Duration;
 use futures::FutureExt as _;
 use futures::future::join_all;
 use tokio::time::Instant;
-use unanimo_client::{Client, ClientOptions};
+use unanimo_client::Client;
 use unanimo_participant::database::LoginWatch;
-use unanimo_proto::transport::TcpConnector;
 
 use crate::interactive::call;
 use crate::support::{Call, Failure, Log, World, eventually, transaction};
@@ -53,8 +52,7 @@ async fn a_client_logs_a_hold_limit_once_and_failed_aborts_with_a_rate_limit() {
     let (world, begun) = (World::new(), Instant::now());
     let (participant, _) = world.start().await;
     world.coordinator.refuse_aborts();
-    let options = ClientOptions::new("test".parse().unwrap(), [world.coordinator.address.clone()]);
-    let client = Client::new(options, TcpConnector::shared().as_ref()).unwrap();
+    let client = Client::connect("test".parse().unwrap(), [&world.coordinator.address]).unwrap();
     let timeout = world.options().joined_for_at_most + Duration::from_secs(60);
     for _ in 0..TRANSACTIONS {
         let dropped = client.begin(timeout).await.unwrap();
