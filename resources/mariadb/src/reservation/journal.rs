@@ -6,6 +6,7 @@ use std::time::Duration;
 use mysql_async::prelude::FromValue;
 use mysql_async::{Params, Row};
 use tokio::time::{Instant, sleep, timeout};
+use unanimo_core::participant::{JournalReading, JournalVerdict, PromiseRecord, Watermark};
 use unanimo_core::table::{ClusterIdentity, Witness};
 use unanimo_core::{BUSY, Generation, Position, RequestHash};
 use unanimo_participant::database::admit_heartbeat;
@@ -32,7 +33,7 @@ const ORPHAN_AGE_SECONDS: u32 = 2;
 struct JournalEntry {
     /// Whether this process is alive in the current generation, and the cluster has confirmed that generation.
     is_current: bool,
-    closed: Option<TransactionId>,
+    watermark: Watermark,
     /// Whether a connection holds the transaction's branch lock.
     is_locked: bool,
     is_read_only: bool,
@@ -283,7 +284,7 @@ impl ReservationJournal {
         match entry.promise {
             Some(PromiseState::Waiting { .. } | PromiseState::Committed { .. }) => Ok(Promise::Elsewhere),
             Some(PromiseState::Cancelled) => no("the transaction is aborted".to_owned()),
-            None if entry.is_closed(transaction) => no(CLOSED.to_owned()),
+            None if entry.watermark.closes(transaction) => no(CLOSED.to_owned()),
             None => no(reason),
         }
     }
@@ -327,23 +328,29 @@ impl ReservationJournal {
         if !entry.is_current {
             return Err(self.record_lock_loss(&liveness));
         }
-        let is_closed = entry.is_closed(transaction);
-        Ok(match (entry.promise, entry.closed) {
-            (Some(PromiseState::Waiting { position, record }), _) => {
+        let witness = |position| Witness {
+            generation: liveness.generation,
+            position,
+        };
+        Ok(match entry.into_reading().verdict(transaction) {
+            JournalVerdict::Promised((position, record)) => {
                 // Waits until the promise is durable, because the server makes a commit visible before it is durable.
                 self.sync().await?;
-                let witness = Witness {
-                    generation: liveness.generation,
-                    position,
-                };
-                Lookup::Promised { witness, record }
+                Lookup::Promised {
+                    witness: witness(position),
+                    record,
+                }
             }
-            (Some(PromiseState::Committed { request }), _) => Lookup::Committed { request },
-            (Some(PromiseState::Cancelled) | None, Some(below)) if is_closed => Lookup::Closed { below },
-            (Some(PromiseState::Cancelled) | None, _) if entry.is_locked => Lookup::Held {
+            JournalVerdict::Committed { request } => Lookup::Committed { request },
+            JournalVerdict::Closed { below } => Lookup::Closed { below },
+            JournalVerdict::Held => Lookup::Held {
                 by: self.resolve_holder(transaction).await?,
             },
-            (Some(PromiseState::Cancelled) | None, _) => Lookup::Nothing,
+            JournalVerdict::Unprepared((position, record)) => Lookup::Unprepared {
+                witness: witness(position),
+                record,
+            },
+            JournalVerdict::Nothing => Lookup::Nothing,
         })
     }
 
@@ -441,15 +448,28 @@ impl JournalEntry {
         let closed: Option<String> = column(row, "closed_below")?;
         Ok(Self {
             is_current: column(row, "is_current")?,
-            closed: closed.and_then(|closed| closed.parse().ok()),
+            watermark: Watermark::new(closed.and_then(|closed| closed.parse().ok())),
             is_locked: column(row, "is_locked")?,
             is_read_only: column(row, "is_read_only")?,
             promise,
         })
     }
 
-    fn is_closed(&self, transaction: TransactionId) -> bool {
-        self.closed.is_some_and(|closed| transaction < closed)
+    /// No record is unprepared, because a reservation and its record commit together. A cancelled reservation counts as absent.
+    fn into_reading(self) -> JournalReading<(Position, Bytes)> {
+        let (record, committed) = match self.promise {
+            Some(PromiseState::Waiting { position, record }) => {
+                (PromiseRecord::Prepared((position, record)), None)
+            }
+            Some(PromiseState::Committed { request }) => (PromiseRecord::Absent, Some(request)),
+            Some(PromiseState::Cancelled) | None => (PromiseRecord::Absent, None),
+        };
+        JournalReading {
+            record,
+            committed,
+            watermark: self.watermark,
+            is_locked: self.is_locked,
+        }
     }
 }
 

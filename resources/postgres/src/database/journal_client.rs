@@ -7,6 +7,7 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_postgres::SimpleQueryRow;
+use unanimo_core::participant::{JournalReading, JournalVerdict, PromiseRecord, Watermark};
 use unanimo_core::table::{ClusterIdentity, Witness};
 use unanimo_core::{Generation, Position, RequestHash};
 use unanimo_participant::database::{CallBatcher, LocalHealth, log_fencing};
@@ -395,34 +396,36 @@ impl<D: Driver> JournalClient<D> {
             let record = hex::decode(column(Some(promise), 2)).unwrap_or_default();
             (witness, Bytes::from(record))
         });
-        if let (Some(_), Some((witness, record))) = (row("prepared"), &promise) {
-            // Waits until the promise is durable, because a synchronous standby may not have it yet.
-            self.server.rows(&tables::WAIT_FOR_DISK).await?;
-            return Ok(Lookup::Promised {
-                witness: *witness,
-                record: record.clone(),
-            });
-        }
-        if let Some(mark) = row("mark") {
+        let committed = row("mark").map(|mark| {
             let request = hex::decode(column(Some(mark), 1))
                 .ok()
                 .and_then(|hash| hash.try_into().ok());
-            return Ok(Lookup::Committed {
-                request: request.map_or(RequestHash::NONE, RequestHash::from_bytes),
-            });
-        }
-        // Checked before the lock, because the holder may be repeating a transaction whose mark is deleted.
-        let closed: Option<TransactionId> = column(journal, 3).parse().ok();
-        if let (None, Some(below)) = (&promise, closed.filter(|closed| transaction < *closed)) {
-            return Ok(Lookup::Closed { below });
-        }
-        if let Some(held) = row("held") {
-            let by = self.resolve_holder(column(Some(held), 2)).await?;
-            return Ok(Lookup::Held { by });
-        }
-        Ok(match promise {
-            Some((witness, record)) => Lookup::Unprepared { witness, record },
-            None => Lookup::Nothing,
+            request.map_or(RequestHash::NONE, RequestHash::from_bytes)
+        });
+        let held = row("held");
+        let reading = JournalReading {
+            record: match (promise, row("prepared")) {
+                (Some(promise), Some(_)) => PromiseRecord::Prepared(promise),
+                (Some(promise), None) => PromiseRecord::Unprepared(promise),
+                (None, _) => PromiseRecord::Absent,
+            },
+            committed,
+            watermark: Watermark::new(column(journal, 3).parse().ok()),
+            is_locked: held.is_some(),
+        };
+        Ok(match reading.verdict(transaction) {
+            JournalVerdict::Promised((witness, record)) => {
+                // Waits until the promise is durable, because a synchronous standby may not have it yet.
+                self.server.rows(&tables::WAIT_FOR_DISK).await?;
+                Lookup::Promised { witness, record }
+            }
+            JournalVerdict::Committed { request } => Lookup::Committed { request },
+            JournalVerdict::Closed { below } => Lookup::Closed { below },
+            JournalVerdict::Held => Lookup::Held {
+                by: self.resolve_holder(column(held, 2)).await?,
+            },
+            JournalVerdict::Unprepared((witness, record)) => Lookup::Unprepared { witness, record },
+            JournalVerdict::Nothing => Lookup::Nothing,
         })
     }
 

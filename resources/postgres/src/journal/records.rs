@@ -8,6 +8,7 @@ use tokio::time::{Instant, timeout_at};
 use tokio_postgres::Row;
 use tokio_postgres::error::SqlState;
 use tokio_postgres::types::{ToSql, Type};
+use unanimo_core::participant::Watermark;
 use unanimo_core::table::Witness;
 use unanimo_core::{BUSY, Generation, Position};
 use unanimo_participant::shared_journal::CLOSED;
@@ -172,7 +173,7 @@ async fn write(server: &Server, generation: Generation, batch: Vec<QueuedRecord>
         let result = match &recorded {
             Err(error) => RecordResult::Failed(error.to_string()),
             Ok(None) => RecordResult::Unconfirmed,
-            Ok(Some(written)) if written.closed.is_some_and(|closed| queued.transaction < closed) => {
+            Ok(Some(written)) if Watermark::new(written.closed).closes(queued.transaction) => {
                 RecordResult::Closed
             }
             Ok(Some(written)) => {
