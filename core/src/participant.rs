@@ -21,7 +21,7 @@ pub use journal_reading::{JournalReading, JournalVerdict, PromiseRecord};
 pub use journal_state::{DurableWatermark, JournalState};
 pub use lookup::may_contradict_peer;
 pub use read_only::ReadOnlyBranches;
-pub use recovery::{RecoveredBranch, Recovery};
+pub use recovery::{RecoveredBranch, Recovery, RecoveryConflict, check_unpromised};
 pub use retention::{CoveredPart, Extent, MAX_EXTENTS, RetentionIndex};
 pub use shared_vote::{WithheldVote, check_shared_vote, is_inherited};
 pub use watermark::{Admission, MAX_AHEAD, RaiseResult, Watermark};

@@ -80,6 +80,18 @@ impl RegistrationReply {
     }
 }
 
+/// What the reply [`Outdated`](RegistrationReply::Outdated) proves to a process that shares its journal. `current` and `is_confirmed`
+/// describe the journal after the reply has arrived.
+pub fn shared_refusal_verdict(offered: Witness, current: Witness, is_confirmed: bool) -> RegistrationVerdict {
+    match RegistrationReply::Outdated.verdict(offered, current) {
+        // Only a confirmed generation has votes that can overtake the call.
+        RegistrationVerdict::Overtaken if is_confirmed => RegistrationVerdict::Overtaken,
+        // The cluster has refused the position at which the generation began. If the witness differs, another process has begun one.
+        RegistrationVerdict::Refused if !is_confirmed => RegistrationVerdict::Refused,
+        _ => RegistrationVerdict::Inconclusive,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::RegistrationReply::{Accepted, LaterPosition, Outdated};
@@ -87,12 +99,31 @@ mod tests {
     use super::*;
     use crate::Generation;
 
-    #[test]
-    fn a_verdict_depends_on_the_journal_after_the_reply() {
-        let witness = |generation, position| Witness {
+    fn witness(generation: u64, position: u64) -> Witness {
+        Witness {
             generation: Generation(generation),
             position: Position(position),
-        };
+        }
+    }
+
+    #[test]
+    fn a_refusal_of_a_shared_journal_is_final_only_before_the_confirmation() {
+        let offered = witness(2, 5);
+        for (current, is_confirmed, expected) in [
+            (offered, false, Refused),
+            (offered, true, Inconclusive),
+            (witness(2, 6), true, Overtaken),
+            (witness(3, 5), false, Inconclusive),
+            (witness(2, 4), true, Inconclusive),
+            (witness(2, 4), false, Inconclusive),
+        ] {
+            let found = shared_refusal_verdict(offered, current, is_confirmed);
+            assert_eq!(found, expected, "{current:?}, confirmed: {is_confirmed}");
+        }
+    }
+
+    #[test]
+    fn a_verdict_depends_on_the_journal_after_the_reply() {
         let (offered, seen) = (witness(2, 5), Position(7));
         for (reply, current, expected) in [
             (Accepted, offered, Confirmed),

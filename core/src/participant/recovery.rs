@@ -1,12 +1,13 @@
-//! Derives recovered branches from the journal's records.
+//! Derives recovered branches from the journal's records, and checks the resource manager's prepared work against them.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
+use super::watermark::Watermark;
 use crate::mutants::{self, Mutant};
 use crate::record::Contradiction;
-use crate::{Branch, Position, Record, TransactionId};
+use crate::{Branch, Finish, Position, Record, TransactionId};
 
 /// Rebuilds branches from a participant's journal, oldest record first.
 #[derive(Clone, Debug, Default)]
@@ -79,5 +80,61 @@ impl RecoveredBranch {
     pub fn redo_to_restore(&self) -> Option<&Bytes> {
         let promise = self.branch.in_doubt()?;
         (!mutants::is_on(Mutant::M19)).then_some(&promise.redo)
+    }
+}
+
+/// Why a participant must neither abort prepared work nor start.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RecoveryConflict {
+    /// The journal has recorded the commit, so the resource manager's data is older than the journal.
+    Committed,
+    /// The transaction is closed and unknown, so it may have been committed and forgotten (R7).
+    Closed,
+}
+
+/// Checks that a starting participant may abort work that the resource manager has prepared, but for which no branch is in doubt. `finish`
+/// is the recorded end of the branch, and `durable` the watermark below which the participant may have forgotten branches.
+///
+/// # Errors
+///
+/// The reason to refuse the start.
+pub fn check_unpromised(
+    transaction: TransactionId,
+    finish: Option<&Finish>,
+    durable: Watermark,
+) -> Result<(), RecoveryConflict> {
+    match finish {
+        Some(Finish::Committed { .. }) => Err(RecoveryConflict::Committed),
+        None if durable.closes(transaction) => Err(RecoveryConflict::Closed),
+        Some(Finish::Aborted { .. } | Finish::ReadOnly { .. }) | None => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{RequestHash, Timestamp};
+
+    #[test]
+    fn unpromised_work_is_aborted_unless_it_may_be_committed() {
+        let id = |ms| TransactionId::new(Timestamp::from_unix_ms(ms), 0);
+        let (closed, open, durable) = (id(4), id(5), Watermark::new(Some(id(5))));
+        let request_hash = RequestHash::NONE;
+        let committed = Finish::Committed { request_hash };
+        let read_only = Finish::ReadOnly { request_hash };
+        let aborted = Finish::Aborted {
+            reason: String::new(),
+        };
+        for (transaction, finish, expected) in [
+            (open, None, Ok(())),
+            (closed, None, Err(RecoveryConflict::Closed)),
+            (open, Some(&committed), Err(RecoveryConflict::Committed)),
+            (closed, Some(&committed), Err(RecoveryConflict::Committed)),
+            (closed, Some(&aborted), Ok(())),
+            (closed, Some(&read_only), Ok(())),
+        ] {
+            let found = check_unpromised(transaction, finish, durable);
+            assert_eq!(found, expected, "{finish:?} of {transaction}");
+        }
     }
 }

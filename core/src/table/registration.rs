@@ -66,6 +66,12 @@ impl RegistryEntry {
     pub fn is_removed(&self) -> bool {
         self.addresses == Addresses::None
     }
+
+    /// Whether the generation or the addresses differ from an earlier entry. The position is ignored, because decisions advance it without
+    /// a registration.
+    pub fn has_registered_since(&self, earlier: &Self) -> bool {
+        self.witness.generation != earlier.witness.generation || self.addresses != earlier.addresses
+    }
 }
 
 impl Addresses {
@@ -120,6 +126,26 @@ mod tests {
     use super::*;
     use crate::table::{Command, CommandResult, DecisionTable, Proposal, View as _};
     use crate::{Decision, Members, ParticipantId, RequestHash, Timestamp, TransactionId};
+
+    #[test]
+    fn a_later_position_alone_is_no_new_registration() {
+        let entry = |address: &str, generation, position| RegistryEntry {
+            addresses: Addresses::One(address.to_owned()),
+            witness: Witness {
+                generation: Generation(generation),
+                position: Position(position),
+            },
+        };
+        let earlier = entry("a:7200", 2, 5);
+        for (current, expected) in [
+            (entry("a:7200", 2, 5), false),
+            (entry("a:7200", 2, 6), false),
+            (entry("a:7200", 3, 5), true),
+            (entry("b:7200", 2, 5), true),
+        ] {
+            assert_eq!(current.has_registered_since(&earlier), expected, "{current:?}");
+        }
+    }
 
     #[test]
     fn a_participant_with_lost_data_is_fenced_permanently() {

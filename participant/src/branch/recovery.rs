@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use tokio::time::{Instant, timeout_at};
 use tokio_util::task::TaskTracker;
-use unanimo_core::participant::RecoveredBranch;
+use unanimo_core::participant::{RecoveredBranch, RecoveryConflict, Watermark, check_unpromised};
 use unanimo_core::table::Witness;
-use unanimo_core::{BranchInput, Finish, TransactionId};
+use unanimo_core::{BranchInput, TransactionId};
 
 use super::dependencies::Dependencies;
 use super::entry::{Entry, Requester};
@@ -73,25 +73,24 @@ impl BranchRecovery {
             if self.branches.inspect(transaction, |entry| entry.is_some()) {
                 continue;
             }
-            let closed = self.store.closed_below() > Some(transaction);
-            match self.store.finish(transaction) {
-                Ok(Some(Finish::Committed { .. })) => {
-                    return Some(Err(StartError::ResourceManagerBehind { transaction }));
-                }
-                // The transaction may have been committed and forgotten.
-                Ok(None) if closed => {
-                    return Some(Err(StartError::ResourceManagerHoldsClosed { transaction }));
-                }
-                Ok(Some(Finish::Aborted { .. } | Finish::ReadOnly { .. }) | None) => {
-                    unpromised.push(transaction)
-                }
-                Err(error) => return Some(Err(error)),
+            if let Err(error) = self.check_abortable(transaction) {
+                return Some(Err(error));
             }
+            unpromised.push(transaction);
         }
         self.restorer.set_missing_aside().await;
         let restorer = Arc::clone(&self.restorer);
         self.spawn_until_stopped(async move { restorer.keep_restoring().await });
         Some(Ok(unpromised))
+    }
+
+    fn check_abortable(&self, transaction: TransactionId) -> Result<(), StartError> {
+        let durable = Watermark::new(self.store.closed_below());
+        let finish = self.store.finish(transaction)?;
+        check_unpromised(transaction, finish.as_ref(), durable).map_err(|conflict| match conflict {
+            RecoveryConflict::Committed => StartError::ResourceManagerBehind { transaction },
+            RecoveryConflict::Closed => StartError::ResourceManagerHoldsClosed { transaction },
+        })
     }
 
     /// [Binds](BindingGuard::bind) the database, and keeps advancing the binding in the background. None if the participant stops.

@@ -9,7 +9,9 @@ use tokio::time::{Instant, sleep};
 use unanimo_client::{CallError, Client};
 use unanimo_core::Generation;
 use unanimo_core::participant::Backoff;
-use unanimo_core::registration::{RegistrationPurpose, RegistrationReply, RegistrationVerdict};
+use unanimo_core::registration::{
+    RegistrationPurpose, RegistrationReply, RegistrationVerdict, shared_refusal_verdict,
+};
 use unanimo_core::table::{Addresses, ClusterIdentity, RegistryEntry, Witness};
 use unanimo_proto::identity::IdentityHeader;
 use unanimo_proto::transport::Credentials;
@@ -278,15 +280,17 @@ impl SharedRegistrar {
             let Some(state) = self.heartbeats.request().await else {
                 return RegistrationOutcome::Failed;
             };
-            let verdict = RegistrationReply::Outdated.verdict(refused, state.witness);
-            if state.is_confirmed && verdict == RegistrationVerdict::Overtaken {
-                return RegistrationOutcome::Overtaken;
-            }
-            // The cluster has refused the position at which the generation began. If the witness differs, another process has begun one.
-            if !state.is_confirmed && verdict == RegistrationVerdict::Refused {
-                let message = message.clone();
-                self.lifecycle.stop(StopReason::Outdated { message });
-                return RegistrationOutcome::Stopped;
+            match shared_refusal_verdict(refused, state.witness, state.is_confirmed) {
+                RegistrationVerdict::Overtaken => return RegistrationOutcome::Overtaken,
+                RegistrationVerdict::Refused => {
+                    let message = message.clone();
+                    self.lifecycle.stop(StopReason::Outdated { message });
+                    return RegistrationOutcome::Stopped;
+                }
+                // Counts towards the limit of refusals.
+                RegistrationVerdict::Inconclusive
+                | RegistrationVerdict::Confirmed
+                | RegistrationVerdict::MissingPosition(_) => {}
             }
         }
         self.stop_or_retry(error, refusals)

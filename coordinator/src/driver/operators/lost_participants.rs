@@ -25,9 +25,8 @@ impl Driver {
         let participants = &shared.participants;
         let answers = participants.answers_at(&known.addresses, &participant, any).await;
         // The participant may have started at another address while the call waited for its timeout.
-        let has_registered = shared.registration(&participant)?.is_some_and(|now| {
-            now.witness.generation != known.witness.generation || now.addresses != known.addresses
-        });
+        let current = shared.registration(&participant)?;
+        let has_registered = current.is_some_and(|current| current.has_registered_since(&known));
         if answers || has_registered {
             return Err(SettingError::NotLost(participant));
         }
