@@ -50,6 +50,7 @@ pub use decision::{AbortReason, BUSY, Decision, IgnoreReason, Violation};
 pub use hold::{Hold, holds_of};
 pub use promise::{PromiseReports, PromiseState};
 pub use record::{Contradiction, Prepared, Record, RegistrationPosition};
+pub use text::abbreviation::abbreviate;
 pub use text::address::{Address, AddressError};
 pub use text::error_chain::{causes, error_chain, with_causes};
 pub use text::pem::normalize_pem;

@@ -1,5 +1,6 @@
-//! Parsing and formatting of text: addresses, secrets, PEM files, error chains, and output to a terminal.
+//! Parsing and formatting of text: addresses, secrets, PEM files, error chains, abbreviations, and output to a terminal.
 
+pub(crate) mod abbreviation;
 pub(crate) mod address;
 pub(crate) mod error_chain;
 pub(crate) mod pem;

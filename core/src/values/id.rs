@@ -8,9 +8,13 @@ use thiserror::Error;
 
 use super::name::Name;
 use crate::Timestamp;
+use crate::text::abbreviation::abbreviate;
 
 /// Maximum length of a name in bytes. Short, because every message and decision record contains names.
 const MAX_NAME_BYTES: usize = 64;
+
+/// Maximum length of the input in an error message, because received texts may be megabytes long.
+const SHOWN_CHARACTERS: usize = MAX_NAME_BYTES + 16;
 
 /// Length of a UUID in text form, and the positions of its digits and dashes.
 const UUID_BYTES: usize = 36;
@@ -113,7 +117,9 @@ impl FromStr for TransactionId {
     type Err = IdError;
 
     fn from_str(text: &str) -> Result<Self, IdError> {
-        let malformed = || IdError::NotAUuid { text: truncate(text) };
+        let malformed = || IdError::NotAUuid {
+            text: abbreviate(text, SHOWN_CHARACTERS),
+        };
         let text: &[u8; UUID_BYTES] = text.as_bytes().try_into().map_err(|_| malformed())?;
         let (mut bits, mut wrong) = (0, DASHES.iter().any(|dash| text[*dash] != b'-'));
         for group in GROUPS {
@@ -212,18 +218,8 @@ fn check_name(what: &'static str, name: &str) -> Result<(), IdError> {
     } else {
         Err(IdError::BadName {
             what,
-            name: truncate(name),
+            name: abbreviate(name, SHOWN_CHARACTERS),
         })
-    }
-}
-
-/// Truncates a text for an error message, because received texts may be megabytes long.
-fn truncate(text: &str) -> String {
-    let kept: String = text.chars().take(MAX_NAME_BYTES + 16).collect();
-    if kept.len() < text.len() {
-        format!("{kept}…")
-    } else {
-        kept
     }
 }
 

@@ -457,10 +457,7 @@ impl Participants {
 
 /// The reason is part of the decision record, which shares a log entry with others, so its length is bounded (R14).
 fn truncate_reason(reason: &str) -> String {
-    match reason.char_indices().nth(REASON_CHARACTERS) {
-        Some((end, _)) => format!("{}…", &reason[..end]),
-        None => reason.to_owned(),
-    }
+    unanimo_core::abbreviate(reason, REASON_CHARACTERS)
 }
 
 fn storage_failed(error: impl std::fmt::Display) -> Status {

@@ -391,11 +391,7 @@ pub(crate) fn one_line(error: &Status) -> String {
 
 /// A participant's text in one line of bounded length, for a terminal.
 pub(super) fn sanitize(text: &str) -> String {
-    let text = unanimo_core::in_one_line(text);
-    match text.char_indices().nth(ERROR_CHARACTERS) {
-        Some((end, _)) => format!("{}…", &text[..end]),
-        None => text,
-    }
+    unanimo_core::abbreviate(&unanimo_core::in_one_line(text), ERROR_CHARACTERS)
 }
 
 #[cfg(test)]
