@@ -19,10 +19,10 @@ const MAX_AGE: Duration = Duration::from_millis(10);
 
 /// The state of speculation in this process. Clones share it.
 #[derive(Clone, Default)]
-pub(crate) struct EarlyRecords(Arc<Mutex<State>>);
+pub(crate) struct EarlyRecords(Arc<Mutex<SpeculationState>>);
 
 #[derive(Default)]
-struct State {
+struct SpeculationState {
     /// One slot suffices: the operation follows its announcement directly, and a branch whose announcement is overwritten uses group
     /// commit.
     announced: Option<Announcement>,
@@ -114,7 +114,7 @@ impl EarlyRecords {
         self.state().unused.retain(|unused| *unused != record);
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, SpeculationState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

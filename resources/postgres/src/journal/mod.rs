@@ -27,12 +27,12 @@ const CLEAN_UP_INTERVAL: Duration = Duration::from_secs(30);
 /// The state of the journal in this process.
 #[derive(Default)]
 pub(crate) struct Journal {
-    state: Mutex<State>,
+    state: Mutex<ProcessState>,
     records: Records,
 }
 
 #[derive(Default)]
-struct State {
+struct ProcessState {
     generation: Generation,
     cleaned_up: Option<Instant>,
 }
@@ -73,7 +73,7 @@ impl Journal {
         is_due
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, ProcessState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
