@@ -83,11 +83,11 @@ pub(crate) enum Command {
     },
     /// Run a bank.
     #[command(hide = true)]
-    Bank(Bank),
+    Bank(BankArguments),
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Bank {
+pub(crate) struct BankArguments {
     #[arg(long)]
     name: ParticipantId,
     #[arg(long)]
@@ -108,8 +108,8 @@ pub(crate) struct Bank {
     adapter: AdapterSettings,
 }
 
-impl From<Bank> for BankConfig {
-    fn from(bank: Bank) -> Self {
+impl From<BankArguments> for BankConfig {
+    fn from(bank: BankArguments) -> Self {
         let postgres = bank.postgres.map(DatabaseUrl::Postgres);
         let mariadb = bank.mariadb.map(DatabaseUrl::MariaDb);
         Self {
