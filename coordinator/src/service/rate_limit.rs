@@ -17,7 +17,7 @@ struct Bucket {
 
 /// The bucket is empty.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct RateExceeded {
+pub(super) struct RateLimitError {
     pub(super) per_second: u32,
     /// Time until the next token.
     pub(super) retry_after: Duration,
@@ -35,11 +35,11 @@ impl RateLimit {
     }
 
     /// Refills the bucket at this rate, and takes a token.
-    pub(super) fn take(&self, per_second: u32) -> Result<(), RateExceeded> {
+    pub(super) fn take(&self, per_second: u32) -> Result<(), RateLimitError> {
         self.take_at(Instant::now(), per_second)
     }
 
-    fn take_at(&self, now: Instant, per_second: u32) -> Result<(), RateExceeded> {
+    fn take_at(&self, now: Instant, per_second: u32) -> Result<(), RateLimitError> {
         let rate = f64::from(per_second);
         let mut bucket = self.bucket.lock().unwrap_or_else(PoisonError::into_inner);
         // Concurrent callers may take the lock in a different order than they read the clock.
@@ -50,7 +50,7 @@ impl RateLimit {
             bucket.tokens -= 1.0;
             return Ok(());
         }
-        Err(RateExceeded {
+        Err(RateLimitError {
             per_second,
             retry_after: Duration::from_secs_f64((1.0 - bucket.tokens) / rate),
         })

@@ -5,7 +5,7 @@ use std::time::Duration;
 use tonic::Status;
 use unanimo_proto::{ErrorReason, refusal, with_retry_after};
 
-use super::rate_limit::RateExceeded;
+use super::rate_limit::RateLimitError;
 use crate::driver::DriverError;
 
 /// Retry hint while there is no leader. Much shorter than an election, so that the new leader gets its calls early.
@@ -55,8 +55,8 @@ impl From<DriverError> for Status {
     }
 }
 
-impl From<RateExceeded> for Status {
-    fn from(exceeded: RateExceeded) -> Self {
+impl From<RateLimitError> for Status {
+    fn from(exceeded: RateLimitError) -> Self {
         let message = format!(
             "more than {} interactive transactions per second, the limit of this node (limits.begins_per_second); nothing was \
              started",
