@@ -19,8 +19,9 @@ use unanimo_proto::transport::{
 };
 use unanimo_proto::v1;
 use unanimo_proto::{
-    ErrorReason, Inquiry, InquiryAnswer, Outcome, RegisterMessage, Registering, RegistrationReceipt,
-    add_version, members_to_wire, operation_branches, transaction_from_wire, whole_milliseconds,
+    ErrorReason, Inquiry, InquiryAnswer, Outcome, RegisterMessage, RegistrationReceipt,
+    SingleAddressRegistration, add_version, members_to_wire, operation_branches, transaction_from_wire,
+    whole_milliseconds,
 };
 use unanimo_trace::{Span, SpanKind};
 
@@ -435,7 +436,11 @@ impl Client {
 
     /// Registers a participant with its address and its witness: the generation and journal position (R11). For participants.
     /// [`ErrorReason::Outdated`] is permanent: the participant runs on a stale copy of its data.
-    pub async fn register(&self, registering: &Registering, timeout: Duration) -> Result<(), CallError> {
+    pub async fn register(
+        &self,
+        registering: &SingleAddressRegistration,
+        timeout: Duration,
+    ) -> Result<(), CallError> {
         self.register_at(&registering.into(), timeout).await.map(drop)
     }
 

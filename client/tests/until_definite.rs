@@ -929,7 +929,7 @@ async fn queries_are_answered_retried_or_refused() {
         Some(Decision::Commit)
     );
     assert_eq!(client.outcome(transaction, TIMEOUT).await.unwrap(), None);
-    let registering = unanimo_proto::Registering {
+    let registering = unanimo_proto::SingleAddressRegistration {
         participant: "a".parse().unwrap(),
         registration: unanimo_core::table::Registration {
             address: "127.0.0.1:1".to_owned(),

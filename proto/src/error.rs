@@ -233,18 +233,18 @@ pub fn refused(status: &Status) -> bool {
 /// Marks a call that was never sent.
 #[derive(Clone, Copy, Debug, Error)]
 #[error("the call was not sent")]
-struct NotSent;
+struct UnsentCall;
 
 /// The error of a call that was cancelled before it was sent. See [`never_sent`].
 pub fn not_sent(message: impl Into<String>) -> Status {
     let mut status = Status::unavailable(message);
-    status.set_source(Arc::new(NotSent));
+    status.set_source(Arc::new(UnsentCall));
     status
 }
 
 /// Whether the call was never sent, for example because no connection could be made: it started nothing.
 pub fn never_sent(error: &(dyn Error + 'static)) -> bool {
-    causes(error).any(|cause| cause.is::<tonic::ConnectError>() || cause.is::<NotSent>())
+    causes(error).any(|cause| cause.is::<tonic::ConnectError>() || cause.is::<UnsentCall>())
 }
 
 /// Whether the server has processed no message of the call: it was [`never_sent`], or a graceful shutdown of its connection has refused it

@@ -26,9 +26,9 @@ pub use context::{BRANCH_KEY, BadContext, BranchReport, BranchState, CONTEXT_KEY
 pub use convert::{
     AbortMessage, CommitMessage, Inquiry, InquiryAnswer, MalformedMessage, MalformedRegistration, Outcome,
     ParticipantAnswer, ParticipantCall, ParticipantMessage, ParticipantReply, PrepareMessage, PrepareVote,
-    RegisterMessage, Registering, RegistrationReceipt, audit_entry_to_wire, check_cluster, decode_members,
-    encode_members, encode_names, known_members, malformed_answer, members_from_wire, members_to_wire,
-    operation_branches, transaction_from_wire, whole_milliseconds,
+    RegisterMessage, RegistrationReceipt, SingleAddressRegistration, audit_entry_to_wire, check_cluster,
+    decode_members, encode_members, encode_names, known_members, malformed_answer, members_from_wire,
+    members_to_wire, operation_branches, transaction_from_wire, whole_milliseconds,
 };
 pub use error::{
     ERROR_DOMAIN, ErrorReason, definite, describe, forbidden, is_tls_required, never_processed, never_sent,
@@ -39,6 +39,10 @@ pub use participant_version::{add_version, forward_version, version_in};
 #[cfg(feature = "reflection")]
 pub use reflection::with_reflection;
 pub use settlement::{is_settled_by_operator, settled_by_operator};
+
+/// Alias of [`SingleAddressRegistration`], for backward compatibility.
+#[deprecated(note = "use `SingleAddressRegistration`")]
+pub type Registering = SingleAddressRegistration;
 
 /// The public messages and services, package `unanimo.v1`.
 #[allow(missing_docs, unreachable_pub, clippy::all)]

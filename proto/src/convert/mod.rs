@@ -33,7 +33,7 @@ pub use participant_calls::{ParticipantCall, ParticipantMessage};
 pub(crate) use participant_calls::{calls_from_wire, calls_to_wire};
 pub use prepare::{PrepareMessage, PrepareVote};
 pub(crate) use register::addresses_to_wire;
-pub use register::{MalformedRegistration, RegisterMessage, Registering, RegistrationReceipt};
+pub use register::{MalformedRegistration, RegisterMessage, RegistrationReceipt, SingleAddressRegistration};
 pub(crate) use trace::{trace_from_wire, trace_to_wire};
 
 /// A call or an answer on a stream, with the number that pairs the two.

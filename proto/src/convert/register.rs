@@ -116,25 +116,24 @@ impl TryFrom<v1::RegisterRequest> for RegisterMessage {
     }
 }
 
-/// A [`RegisterMessage`] with a single address: the argument of `Client::register`. Its name and fields are part of the client's released
-/// interface.
+/// A [`RegisterMessage`] with a single address: the argument of `Client::register`. Its fields are part of the client's released interface.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Registering {
+pub struct SingleAddressRegistration {
     /// The name to register under.
     pub participant: ParticipantId,
     /// The participant's address and its witness.
     pub registration: Registration,
 }
 
-impl Registering {
+impl SingleAddressRegistration {
     /// Converts the message for the wire.
     pub fn to_wire(&self, cluster: &ClusterId) -> v1::RegisterRequest {
         RegisterMessage::from(self).to_wire(cluster)
     }
 }
 
-impl From<&Registering> for RegisterMessage {
-    fn from(message: &Registering) -> Self {
+impl From<&SingleAddressRegistration> for RegisterMessage {
+    fn from(message: &SingleAddressRegistration) -> Self {
         Self {
             participant: message.participant.clone(),
             registration: RegistryEntry {
@@ -147,7 +146,7 @@ impl From<&Registering> for RegisterMessage {
 }
 
 /// Checks the address's length, but not its syntax. Coordinators parse a [`RegisterMessage`].
-impl TryFrom<v1::RegisterRequest> for Registering {
+impl TryFrom<v1::RegisterRequest> for SingleAddressRegistration {
     type Error = MalformedMessage;
 
     fn try_from(message: v1::RegisterRequest) -> Result<Self, MalformedMessage> {

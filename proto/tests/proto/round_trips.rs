@@ -26,7 +26,7 @@ use unanimo_proto::storage::{
 use unanimo_proto::{
     AbortMessage, CommitMessage, ErrorReason, Inquiry, InquiryAnswer, MalformedMessage, Outcome,
     ParticipantAnswer, ParticipantCall, ParticipantMessage, ParticipantReply, PrepareMessage, PrepareVote,
-    RegisterMessage, Registering, decode_members, encode_members, encode_names, v1,
+    RegisterMessage, SingleAddressRegistration, decode_members, encode_members, encode_names, v1,
 };
 use unanimo_trace::TraceContext;
 
@@ -551,7 +551,7 @@ proptest! {
         prop_assert_eq!(RegisterMessage::try_from(renewal.to_wire(&cluster)).unwrap(), renewal);
         let wire = registering.to_wire(&cluster);
         prop_assert_eq!(RegisterMessage::try_from(wire.clone()).unwrap(), registering);
-        let single = Registering::try_from(wire.clone()).map(|single| single.to_wire(&cluster));
+        let single = SingleAddressRegistration::try_from(wire.clone()).map(|single| single.to_wire(&cluster));
         prop_assert_eq!(single.ok(), wire.shared_addresses.is_empty().then_some(wire));
     }
 
