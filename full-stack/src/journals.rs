@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 use unanimo_core::{Record, TransactionId};
-use unanimo_journal::{FrameKind, FrameStanding, SimulatedDisk, inspect};
+use unanimo_journal::{FrameKind, FrameValidity, SimulatedDisk, inspect};
 use unanimo_proto::storage::decode_participant_record;
 
 /// Length of a frame's header.
@@ -32,7 +32,7 @@ impl Promises {
         for segment in inspect(disk)?.segments {
             let bytes = disk.contents(&segment.file).unwrap_or_default();
             for frame in segment.frames {
-                if frame.kind != Some(FrameKind::Record) || frame.standing != FrameStanding::Valid {
+                if frame.kind != Some(FrameKind::Record) || frame.standing != FrameValidity::Valid {
                     continue;
                 }
                 let from = (frame.offset + FRAME_HEADER_BYTES) as usize;

@@ -66,13 +66,13 @@ pub struct InspectedFrame {
     pub length: u64,
     /// The first bytes of its payload.
     pub preview: Vec<u8>,
-    /// Its role in the journal.
-    pub standing: FrameStanding,
+    /// Whether it is valid and belongs to the journal.
+    pub standing: FrameValidity,
 }
 
-/// The role of a frame in its journal.
+/// Whether a frame is valid and belongs to its journal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum FrameStanding {
+pub enum FrameValidity {
     /// Valid, and belongs to the journal.
     Valid,
     /// Valid, but after the end of the records.
@@ -260,8 +260,8 @@ impl InspectedFrame {
             length: payload.len() as u64,
             preview: payload[..payload.len().min(PREVIEW_BYTES)].to_vec(),
             standing: match standing {
-                FrameRole::Chained | FrameRole::Seal => FrameStanding::Valid,
-                FrameRole::Stray => FrameStanding::Stray,
+                FrameRole::Chained | FrameRole::Seal => FrameValidity::Valid,
+                FrameRole::Stray => FrameValidity::Stray,
             },
         }
     }
@@ -279,7 +279,7 @@ impl InspectedFrame {
             position: None,
             length: unverified_header.body_bytes,
             preview: body[..body.len().min(PREVIEW_BYTES)].to_vec(),
-            standing: FrameStanding::Invalid,
+            standing: FrameValidity::Invalid,
         })
     }
 }

@@ -56,7 +56,7 @@ pub use disk::{Disk, DiskFile};
 pub use error::{AppendError, OpenError, ReadError};
 pub use failure::JournalFailure;
 pub use format::frame::FrameKind;
-pub use inspect::{Ending, FrameStanding, InspectedFrame, InspectedSegment, Inspection, inspect};
+pub use inspect::{Ending, FrameValidity, InspectedFrame, InspectedSegment, Inspection, inspect};
 pub use journal::Journal;
 pub use options::Options;
 pub use recovery::Replay;
@@ -78,7 +78,9 @@ pub type Known<'a> = ReplayHint<'a>;
 #[deprecated(note = "use `DeferredCheck`")]
 pub type Unread = DeferredCheck;
 
-// Alias for backward compatibility. It is a re-export, because a program cannot import variants through a type alias.
+// Aliases for backward compatibility. They are re-exports, because a program cannot import variants through a type alias.
+#[doc(hidden)]
+pub use inspect::FrameValidity as FrameStanding;
 #[doc(hidden)]
 pub use write::running_writer::DiskExecutor as Writing;
 

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use super::{Ending, FrameStanding, InspectedFrame, InspectedSegment, Inspection};
+use super::{Ending, FrameValidity, InspectedFrame, InspectedSegment, Inspection};
 use crate::format::frame::FrameKind;
 
 impl fmt::Display for Inspection {
@@ -45,9 +45,9 @@ impl fmt::Display for InspectedFrame {
             .kind
             .map_or("?".to_string(), |kind| format!("{kind:?}").to_lowercase());
         let crc = match self.standing {
-            FrameStanding::Valid => "crc ok",
-            FrameStanding::Stray => "crc ok, after the tail",
-            FrameStanding::Invalid => "NOT VALID",
+            FrameValidity::Valid => "crc ok",
+            FrameValidity::Stray => "crc ok, after the tail",
+            FrameValidity::Invalid => "NOT VALID",
         };
         let (sequence, durable) = (self.sequence.get(), self.durable_before.get());
         write!(
