@@ -92,7 +92,7 @@ async fn serve(role: Role) -> Result<(), BoxError> {
     Ok(())
 }
 
-/// Books journeys on a new cluster. Returns whether the audit holds.
+/// Books journeys on a new cluster. Returns whether the audit found no violation and at least one journey was booked.
 async fn run_journeys(folder: &Path, journeys: usize, concurrency: usize) -> Result<bool, BoxError> {
     let mut cluster = Cluster::start(&std::env::current_exe()?, folder)?;
     let report = booking::run::run(&mut cluster, journeys, concurrency).await?;

@@ -31,8 +31,8 @@ async fn concurrent_duplicates_have_one_effect_and_equal_responses() {
     }
 }
 
-/// A refused request does not hold its key between rolling back and storing its response. The handler refuses an order only once, so a
-/// second call would accept it.
+/// The hazard: a refused request releases its key between its rollback and storing its response, so a duplicate can run in that gap. The
+/// handler refuses an order only once and accepts the duplicate, yet all requests have to get the same response.
 #[tokio::test(flavor = "multi_thread")]
 async fn concurrent_duplicates_are_all_refused_or_none() {
     for shop in Shop::both("refused_at_once").await {

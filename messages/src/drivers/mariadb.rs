@@ -55,8 +55,8 @@ impl Sql for Branch {
 pub struct MariaDbConnector(Arc<Connector>);
 
 impl MariaDbConnector {
-    /// Takes a connection string of `unanimo-mariadb`: `mariadb://…`. `issuers` is a file with the certificates that are trusted (PEM),
-    /// instead of those of the operating system. A password in a file is read for each connection, so that a changed one needs no restart.
+    /// Takes a connection string of `unanimo-mariadb`: `mariadb://…`. `issuers` is a PEM file of trusted CA certificates, which
+    /// replace those of the operating system. A password in a file is read for each connection, so that a changed one needs no restart.
     ///
     /// # Errors
     ///

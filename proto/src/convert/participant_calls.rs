@@ -20,7 +20,7 @@ pub struct ParticipantCall {
     pub cluster: ClusterId,
     /// What the participant is asked to do.
     pub message: ParticipantMessage,
-    /// Where the call belongs in a distributed trace.
+    /// The caller's trace context.
     pub trace: Option<TraceContext>,
 }
 
@@ -92,7 +92,7 @@ struct Envelope {
     watermark: Option<TransactionId>,
 }
 
-/// Puts calls into one message.
+/// Encodes a batch of calls as one message. Each call omits the fields that it shares with the previous one.
 pub(crate) fn calls_to_wire(calls: Vec<NumberedMessage<ParticipantCall>>) -> v1::ParticipantCalls {
     let mut last = LastCall::default();
     let calls = calls.into_iter().map(|(number, call)| last.write(number, call));

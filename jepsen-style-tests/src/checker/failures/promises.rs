@@ -11,7 +11,7 @@ impl Checker for Promises {
     }
 
     fn checks(&self) -> &'static str {
-        "V7: the journal of a participant has the prepare of every Yes and the end of every acknowledged Commit"
+        "V7: the journal of a participant has a prepare record for every Yes and a terminal record for every acknowledged Commit"
     }
 
     fn check(&self, case: &Case<'_>) -> Findings {

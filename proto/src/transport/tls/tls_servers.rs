@@ -9,7 +9,7 @@ use unanimo_core::access::Server;
 
 /// How long a server is remembered as one that speaks TLS. Entries expire because another server may take over the address.
 const ENTRY_TTL: Duration = Duration::from_secs(600);
-/// Maximum number of remembered servers. Beyond the limit no server is called in plain text.
+/// Maximum number of remembered servers. While the limit is reached, no server is called in plain text.
 const MAX_SERVERS: usize = 65_536;
 
 /// Servers that have spoken TLS lately, and are therefore not called in plain text.
