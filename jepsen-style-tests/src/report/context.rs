@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use super::markup::Markup;
-use super::plot::{Axis, Plot, Size};
 use super::plots::Drawing;
-use super::run_view::RunView;
-use super::shapes::{OUTCOMES, Shapes};
+use super::plots::plot::{Axis, Plot, Size};
+use super::plots::run_view::RunView;
+use super::plots::shapes::{OUTCOMES, Shapes};
 use super::words;
 use crate::checker::{Findings, Violation};
 use crate::history::{Event, Tx};

@@ -7,18 +7,13 @@ mod context;
 mod edn;
 mod lines;
 mod markup;
-mod money;
 mod page;
-mod plot;
 mod plots;
-mod run_view;
-mod shapes;
 mod stored_run;
 mod style;
 mod summary;
 #[cfg(test)]
 mod tests;
-mod timeline;
 mod words;
 
 use serde::{Deserialize, Serialize};

@@ -5,7 +5,7 @@ use super::context::{Context, NAME, Relation};
 use super::lines::{Level, MemberLog};
 use super::markup::Markup;
 use super::plots::Drawing;
-use super::run_view::RunView;
+use super::plots::run_view::RunView;
 use super::style;
 use super::summary::{Quantiles, Summary, missing};
 use super::words::{self, elapsed_seconds, millis, number, pluralize};

@@ -8,7 +8,7 @@ use serde::de::DeserializeOwned;
 use thiserror::Error;
 
 use super::plots;
-use super::run_view::RunView;
+use super::plots::run_view::RunView;
 use super::summary::Summary;
 use super::{RunResult, context, edn, lines, page, style};
 use crate::checker::{self, Case};

@@ -5,9 +5,9 @@ use std::slice::from_ref;
 
 use unanimo_core::{Timestamp, TransactionId};
 
-use super::plot::LEFT;
 use super::plots;
-use super::run_view::RunView;
+use super::plots::plot::LEFT;
+use super::plots::run_view::RunView;
 use super::*;
 use crate::checker::{Case, Violation};
 use crate::evidence::{CellEvidence, Evidence, ParticipantEvidence};

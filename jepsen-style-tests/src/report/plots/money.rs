@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::markup::{Markup, Px};
 use super::plot::{Axis, Size, line};
 use super::run_view::RunView;
-use super::words::{self, number, pluralize};
 use crate::checker;
 use crate::history::{Action, Answer, Call, Kind, Step};
+use crate::report::markup::{Markup, Px};
+use crate::report::words::{self, number, pluralize};
 
 /// One audit: its completion time, the sum that it read, and whether it committed.
 struct BalanceAudit {

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use super::markup::Markup;
 use super::plot::{Axis, Size};
 use super::run_view::RunView;
 use super::shapes::{OUTCOMES, Shapes};
-use super::words::{self, pluralize};
 use crate::history::Process;
+use crate::report::markup::Markup;
+use crate::report::words::{self, pluralize};
 
 /// Maximum number of rows.
 const LANES: usize = 32;

@@ -1,15 +1,20 @@
 //! The plots of a run.
 
+mod money;
+pub(super) mod plot;
+pub(super) mod run_view;
+pub(super) mod shapes;
+mod timeline;
+
 use std::collections::BTreeMap;
 
-use super::markup::{Markup, Px};
-use super::plot::{Axis, Plot, Size, line};
-use super::run_view::RunView;
-use super::shapes::{OUTCOMES, Shapes};
-use super::words::{self, MS};
-use super::{money, timeline};
+use self::plot::{Axis, Plot, Size, line};
+use self::run_view::RunView;
+use self::shapes::{OUTCOMES, Shapes};
 use crate::checker::IN_DOUBT_BOUND_MS;
 use crate::history::Event;
+use crate::report::markup::{Markup, Px};
+use crate::report::words::{self, MS};
 
 pub(super) struct Drawing {
     /// The file name without extension.

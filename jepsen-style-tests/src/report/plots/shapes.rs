@@ -3,26 +3,26 @@
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
-use super::markup::{Attribute, Markup, Px};
 use crate::history::Kind;
+use crate::report::markup::{Attribute, Markup, Px};
 
 /// Points or bars of one class, combined into one path. Points at the same place are drawn once, so that the size of a
 /// plot is bounded.
-pub(super) struct Shapes {
+pub(in crate::report) struct Shapes {
     class: &'static str,
     path: String,
     drawn: BTreeSet<(i64, i64)>,
 }
 
 /// Each operation result with its CSS class and legend text. Rare results come last, so that they are drawn on top.
-pub(super) const OUTCOMES: [(Kind, &str, &str); 3] = [
+pub(in crate::report) const OUTCOMES: [(Kind, &str, &str); 3] = [
     (Kind::Ok, "ok", "ok: it happened"),
     (Kind::Fail, "fail", "fail: it did not happen"),
     (Kind::Info, "info", "info: unknown outcome"),
 ];
 
 impl Shapes {
-    pub(super) fn new(class: &'static str) -> Self {
+    pub(in crate::report) fn new(class: &'static str) -> Self {
         Self {
             class,
             path: String::new(),
@@ -30,7 +30,7 @@ impl Shapes {
         }
     }
 
-    pub(super) fn point(&mut self, x: f64, y: f64) {
+    pub(in crate::report) fn point(&mut self, x: f64, y: f64) {
         if self
             .drawn
             .insert(((x * 2.0).round() as i64, (y * 2.0).round() as i64))
@@ -41,7 +41,7 @@ impl Shapes {
     }
 
     /// Adds a horizontal bar.
-    pub(super) fn bar(&mut self, from: f64, to: f64, y: f64) {
+    pub(in crate::report) fn bar(&mut self, from: f64, to: f64, y: f64) {
         self.push(format_args!("M{} {}H{}", Px(from), Px(y), Px(to)));
     }
 
@@ -51,7 +51,7 @@ impl Shapes {
     }
 
     /// Adds the path to a plot.
-    pub(super) fn draw(self, svg: &mut Markup) {
+    pub(in crate::report) fn draw(self, svg: &mut Markup) {
         if self.path.is_empty() {
             return;
         }

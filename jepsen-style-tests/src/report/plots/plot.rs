@@ -1,12 +1,12 @@
 //! The common parts of all plots over time: axes, legend and shaded faults.
 
-use super::markup::{Attribute, Markup, Px};
-use super::words;
 use crate::nemesis::InjectedFault;
+use crate::report::markup::{Attribute, Markup, Px};
+use crate::report::words;
 
 /// The target size of a plot. Scaling a plot would scale its text, so there are two sizes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Size {
+pub(in crate::report) enum Size {
     /// For wide screens, and for the files.
     Wide,
     /// For phones: faults are labelled by number, without their names.
@@ -14,7 +14,7 @@ pub(super) enum Size {
 }
 
 /// A plot over time, with the faults as shaded areas.
-pub(super) struct Plot<'a> {
+pub(in crate::report) struct Plot<'a> {
     size: Size,
     title: &'static str,
     /// The legend: class and text of each marker.
@@ -31,7 +31,7 @@ pub(super) struct Plot<'a> {
 
 /// The vertical axis.
 #[derive(Clone, Debug)]
-pub(super) struct Axis {
+pub(in crate::report) struct Axis {
     scale: Scale,
     min: f64,
     max: f64,
@@ -52,7 +52,7 @@ struct Label {
 }
 
 /// Left margin, for the labels of the vertical axis.
-pub(super) const LEFT: f64 = 58.0;
+pub(in crate::report) const LEFT: f64 = 58.0;
 const RIGHT: f64 = 14.0;
 /// The height of a text row.
 const ROW: f64 = 15.0;
@@ -62,7 +62,7 @@ const LETTER: f64 = 6.3;
 const ROWS: usize = 5;
 
 impl Size {
-    pub(super) fn width(self) -> f64 {
+    pub(in crate::report) fn width(self) -> f64 {
         match self {
             Self::Wide => 1100.0,
             Self::Narrow => 372.0,
@@ -72,12 +72,12 @@ impl Size {
 
 impl Axis {
     /// From zero to at least `max`.
-    pub(super) fn up_to(max: f64) -> Self {
+    pub(in crate::report) fn up_to(max: f64) -> Self {
         Self::between(0.0, max.max(1.0))
     }
 
     /// A linear axis that covers at least this range, with evenly spaced ticks.
-    pub(super) fn between(min: f64, max: f64) -> Self {
+    pub(in crate::report) fn between(min: f64, max: f64) -> Self {
         let step = nice_step((max - min).max(1.0) / 4.0).max(1.0);
         let (first, last) = ((min / step).floor() as i64, (max / step).ceil() as i64);
         let ticks = (first..=last).map(|index| index as f64 * step);
@@ -90,7 +90,7 @@ impl Axis {
     }
 
     /// A logarithmic axis in milliseconds.
-    pub(super) fn log_ms(min: f64, max: f64) -> Self {
+    pub(in crate::report) fn log_ms(min: f64, max: f64) -> Self {
         let first = min.max(0.1).log10().floor() as i32;
         let last = (max.max(0.1).log10().ceil() as i32).max(first + 1);
         let text = |power: i32| match power {
@@ -109,7 +109,7 @@ impl Axis {
     }
 
     /// An axis without labels.
-    pub(super) fn none() -> Self {
+    pub(in crate::report) fn none() -> Self {
         Self {
             scale: Scale::Linear,
             min: 0.0,
@@ -131,7 +131,7 @@ impl Axis {
 }
 
 impl<'a> Plot<'a> {
-    pub(super) fn new(
+    pub(in crate::report) fn new(
         size: Size,
         title: &'static str,
         span: (u64, u64),
@@ -156,38 +156,38 @@ impl<'a> Plot<'a> {
     }
 
     /// Adds a marker to the legend.
-    pub(super) fn explain(&mut self, class: &'static str, text: impl Into<String>) {
+    pub(in crate::report) fn explain(&mut self, class: &'static str, text: impl Into<String>) {
         self.legend.push((class, text.into()));
     }
 
     /// The horizontal position of a time.
-    pub(super) fn x(&self, ns: u64) -> f64 {
+    pub(in crate::report) fn x(&self, ns: u64) -> f64 {
         let (from, until) = self.span;
         let share = (ns.clamp(from, until) - from) as f64 / (until - from) as f64;
         LEFT + share * (self.size.width() - LEFT - RIGHT)
     }
 
     /// The vertical position of a value.
-    pub(super) fn y(&self, value: f64) -> f64 {
+    pub(in crate::report) fn y(&self, value: f64) -> f64 {
         self.top() + (1.0 - self.axis.share(value)) * self.height
     }
 
     /// The top of the plot area.
-    pub(super) fn top(&self) -> f64 {
+    pub(in crate::report) fn top(&self) -> f64 {
         28.0 + self.legend_rows() as f64 * ROW + self.rows as f64 * ROW
     }
 
-    pub(super) fn bottom(&self) -> f64 {
+    pub(in crate::report) fn bottom(&self) -> f64 {
         self.top() + self.height
     }
 
     /// The markup to draw into. Complete the legend before drawing, because each legend row moves the plot area down.
-    pub(super) fn draw(&mut self) -> &mut Markup {
+    pub(in crate::report) fn draw(&mut self) -> &mut Markup {
         &mut self.body
     }
 
     /// Labels a row at this height, left of the plot area.
-    pub(super) fn name_row(&mut self, y: f64, text: &str) {
+    pub(in crate::report) fn name_row(&mut self, y: f64, text: &str) {
         self.body.element(
             "text",
             &[("x", &Px(LEFT - 6.0)), ("y", &Px(y)), ("class", &"tick end")],
@@ -195,7 +195,7 @@ impl<'a> Plot<'a> {
         );
     }
 
-    pub(super) fn finish(self) -> Markup {
+    pub(in crate::report) fn finish(self) -> Markup {
         let (width, height) = (self.size.width(), self.bottom() + 24.0);
         let mut svg = Markup::default();
         let view = format!("0 0 {} {}", Px(width), Px(height));
@@ -367,7 +367,7 @@ impl<'a> Plot<'a> {
     }
 }
 
-pub(super) fn line(svg: &mut Markup, class: &'static str, from: (f64, f64), to: (f64, f64)) {
+pub(in crate::report) fn line(svg: &mut Markup, class: &'static str, from: (f64, f64), to: (f64, f64)) {
     let ends: [Attribute<'_>; 5] = [
         ("class", &class),
         ("x1", &Px(from.0)),
