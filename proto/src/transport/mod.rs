@@ -6,33 +6,30 @@
 
 mod accept;
 mod address;
-mod arrival;
 mod clock;
 mod connection;
 mod connection_slots;
 mod connector;
-mod deadline;
 mod descriptors;
 mod incoming;
 mod keepalive;
+mod layers;
 mod log_limiter;
-mod peer;
 mod resolver;
 mod size;
 mod tls;
-mod unfinished_message;
 
 pub use accept::Acceptor;
 pub use address::BadAddress;
-pub use arrival::{ArrivalLayer, ArrivalService};
 pub use clock::{Clock, SystemClock};
 pub use connection::Connection;
 pub use connection_slots::refused_connections;
 pub use connector::{Connector, TcpConnector};
-pub use deadline::{Deadline, DeadlineLayer, DeadlineService};
 pub use descriptors::{descriptor_limit, raise_descriptor_limit};
 pub use keepalive::Keepalive;
-pub use peer::{Peer, PeerLayer, PeerService};
+pub use layers::arrival::{ArrivalLayer, ArrivalService};
+pub use layers::deadline::{Deadline, DeadlineLayer, DeadlineService};
+pub use layers::peer::{Peer, PeerLayer, PeerService};
 pub use resolver::resolve_host;
 pub use size::{MAX_MESSAGE_BYTES, TooLarge, check_size};
 pub use tls::{Credentials, CredentialsError, PlainText, Socket, TlsConnector, certificate_refused};

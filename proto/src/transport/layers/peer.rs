@@ -19,7 +19,7 @@ pub struct Peer {
 
 impl Peer {
     /// A peer without a certificate, in plain text.
-    pub(super) fn plain(tcp: TcpConnectInfo) -> Self {
+    pub(in crate::transport) fn plain(tcp: TcpConnectInfo) -> Self {
         let (principal, serial) = (None, None);
         Self {
             tcp,
@@ -29,7 +29,11 @@ impl Peer {
     }
 
     /// A peer whose certificate names this principal and has this serial number.
-    pub(super) fn certified(tcp: TcpConnectInfo, principal: Arc<Principal>, serial: Arc<str>) -> Self {
+    pub(in crate::transport) fn certified(
+        tcp: TcpConnectInfo,
+        principal: Arc<Principal>,
+        serial: Arc<str>,
+    ) -> Self {
         let (principal, serial) = (Some(principal), Some(serial));
         Self {
             tcp,
@@ -38,7 +42,7 @@ impl Peer {
         }
     }
 
-    /// The peer that sent a request. None on connections that no [`Acceptor`](super::Acceptor) has accepted.
+    /// The peer that sent a request. None on connections that no [`Acceptor`](crate::transport::Acceptor) has accepted.
     pub fn of(extensions: &Extensions) -> Option<&Self> {
         extensions.get()
     }

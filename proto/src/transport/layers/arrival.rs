@@ -18,7 +18,7 @@ use tonic::body::Body;
 use tower::{Layer, Service};
 use unanimo_core::access::RoleKind;
 
-use super::Peer;
+use super::peer::Peer;
 use super::unfinished_message::UnfinishedMessage;
 use crate::{ErrorReason, with_retry_after};
 
