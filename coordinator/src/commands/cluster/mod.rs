@@ -1,6 +1,5 @@
 //! Operator commands for a whole cluster. The address of any node is enough to find the others.
 
-mod awaited_member;
 mod diagnosis;
 mod interventions;
 mod leadership;
@@ -14,7 +13,6 @@ mod status_output;
 mod transactions;
 mod upgrade;
 mod view;
-mod waiting_transaction;
 mod why;
 
 use std::sync::Arc;

@@ -8,12 +8,12 @@ use serde_json::{Value, json};
 use unanimo_core::TransactionId;
 use unanimo_proto::v1::{self, branch_status, member_status, transaction_status::State};
 
-use super::awaited_member::describe_holder;
 use super::diagnosis::Diagnosis;
+use super::diagnosis::awaited_member::describe_holder;
+use super::diagnosis::waiting_transaction::diagnose;
 use super::status::warn_of_gap;
 use super::transactions::{abort_reason, member_state, merge, object, round_for_display, state};
 use super::view::ClusterView;
-use super::waiting_transaction::diagnose;
 use super::{ClusterOperator, OperatorError};
 use crate::commands::counts::format_count;
 

@@ -5,14 +5,14 @@ use unanimo_proto::v1::{
     transaction_status::{Origin, State},
 };
 
+use super::Diagnosis;
 use super::awaited_member::of_member;
-use super::diagnosis::Diagnosis;
-use super::leadership::NoLeader;
-use super::transactions::{decided, is_awaited};
-use super::view::ClusterView;
+use crate::commands::cluster::leadership::NoLeader;
+use crate::commands::cluster::transactions::{decided, is_awaited};
+use crate::commands::cluster::view::ClusterView;
 
 /// `participants` is the leader's list.
-pub(super) fn diagnose(
+pub(in crate::commands::cluster) fn diagnose(
     view: &ClusterView,
     participants: &[v1::ParticipantStatus],
     known: Option<&v1::TransactionStatus>,
@@ -116,8 +116,8 @@ mod tests {
     use unanimo_proto::Outcome;
     use unanimo_proto::v1::{branch_status::State as Branch, member_status::State as Member};
 
-    use super::super::view::{NodeAnswer, NodeView};
     use super::*;
+    use crate::commands::cluster::view::{NodeAnswer, NodeView};
 
     /// Three voters, of which `answering` answer. If they are a majority, the last of them leads.
     fn view(answering: &[u64]) -> ClusterView {

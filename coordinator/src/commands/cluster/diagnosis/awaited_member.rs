@@ -3,8 +3,8 @@
 use unanimo_proto::v1::{self, branch_status, lock_holder::Holder};
 use unanimo_proto::v1::{participant_status::Health, transaction_status::State};
 
-use super::diagnosis::Diagnosis;
-use super::transactions::{abort_reason, decided, round_for_display};
+use super::Diagnosis;
+use crate::commands::cluster::transactions::{abort_reason, decided, round_for_display};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Severity {
@@ -203,7 +203,7 @@ fn deadline(known: &v1::TransactionStatus) -> String {
 }
 
 /// The holder of a lock, in words.
-pub(super) fn describe_holder(holder: &v1::LockHolder) -> String {
+pub(in crate::commands::cluster) fn describe_holder(holder: &v1::LockHolder) -> String {
     match &holder.holder {
         Some(Holder::Transaction(transaction)) => format!("transaction {transaction}"),
         Some(Holder::Other(text)) => text.clone(),

@@ -1,5 +1,8 @@
 //! The diagnosis of a waiting transaction: the cause and the remedy.
 
+pub(super) mod awaited_member;
+pub(super) mod waiting_transaction;
+
 /// Why a transaction waits.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Diagnosis {
