@@ -37,7 +37,6 @@ mod failure;
 mod handle;
 mod lag;
 mod log;
-mod log_purger;
 mod membership;
 mod network;
 mod raft_config;

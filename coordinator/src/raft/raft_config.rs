@@ -25,7 +25,7 @@ pub(super) fn of(options: &ReplicaOptions) -> Result<Config, StartError> {
             .snapshot_every_entries
             .saturating_add(options.keep_entries),
         snapshot_policy: SnapshotPolicy::LogsSinceLast(options.snapshot_every_entries),
-        // Leaves purging to `log_purger`.
+        // Leaves purging to `log::purger`.
         max_in_snapshot_log_to_keep: u64::MAX,
         // The proposer and the journal batch already.
         api_batch_linger_ms: 0,

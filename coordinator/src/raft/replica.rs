@@ -22,6 +22,7 @@ use super::error::{ProposeError, StartError};
 use super::failure::{Cause, NodeFailure};
 use super::handle::{Metrics, Raft};
 use super::lag::LagMeter;
+use super::log::purger;
 use super::network::leader_contact::LeaderContact;
 use super::network::leader_watch::LeaderWatch;
 use super::network::outbound::Network;
@@ -31,7 +32,7 @@ use super::network::snapshot_intake::SnapshotIntake;
 use super::storage::Storage;
 use super::table::layout::{REGISTRATION_BYTES, SMALL_BYTES, registration_bytes};
 use super::types::{Leader, Leadership, NodeId, ReplicaOptions, ReplicaParts, ReplicaStatus};
-use super::{blocking, entry_size, log_purger, raft_config, status};
+use super::{blocking, entry_size, raft_config, status};
 
 /// How long a node waits for a snapshot that an operator requests.
 pub(crate) const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(600);
@@ -126,7 +127,7 @@ impl Replica {
         );
         let watching = watch.run(stopping.clone());
         tokio::spawn(failure.supervise("the leader's failure detector", watching));
-        let purging = log_purger::run(
+        let purging = purger::run(
             raft.clone(),
             snapshots,
             network.transfers().subscribe(),

@@ -7,11 +7,11 @@
 
 use tokio::sync::watch;
 
-use super::handle::{Metrics, Raft};
+use crate::raft::handle::{Metrics, Raft};
 
 /// Runs until openraft stops. `snapshot` is the last log index of the newest snapshot, and `pinned` those of the
-/// [transfers](super::snapshot::transfers).
-pub(super) async fn run(
+/// [transfers](crate::raft::snapshot::transfers).
+pub(in crate::raft) async fn run(
     raft: Raft,
     mut snapshot: watch::Receiver<u64>,
     mut pinned: watch::Receiver<Vec<u64>>,
