@@ -14,7 +14,7 @@ use unanimo_mariadb::mysql_async::prelude::Queryable as _;
 use unanimo_mariadb::mysql_async::{self, Conn};
 use unanimo_postgres::tokio_postgres::{self, NoTls, SimpleQueryMessage};
 
-use crate::banks::postgres_bank::IN_FLIGHT;
+use crate::banks::sql::postgres_bank::IN_FLIGHT;
 use crate::{AccountId, BankName, Cents, Operation, opening_balances};
 
 /// How many lines from the end of the server's log a failure report shows.
@@ -214,8 +214,8 @@ impl Database {
 
     async fn open_accounts(&self) -> Result<(), DatabaseError> {
         let schema = match self.product {
-            Product::Postgres => include_str!("banks/schema.sql"),
-            Product::MariaDb => include_str!("banks/schema_mariadb.sql"),
+            Product::Postgres => include_str!("banks/sql/schema.sql"),
+            Product::MariaDb => include_str!("banks/sql/schema_mariadb.sql"),
         };
         let accounts: Vec<String> = opening_balances(self.bank)
             .map(|(account, balance)| format!("('{account}', {})", balance.get()))

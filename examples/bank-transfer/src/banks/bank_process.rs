@@ -14,8 +14,8 @@ use unanimo_proto::transport::{Keepalive, MAX_MESSAGE_BYTES};
 use unanimo_table::{Checkpointer, SledOptions, SledTable, Table, TableError};
 
 use super::bank_files::{DECISIONS, PARTICIPANT, PROMISES, REFUSALS, RELEASES};
-use super::mariadb_bank::MariaDbBank;
-use super::postgres_bank::{IN_FLIGHT, PostgresBank};
+use super::sql::mariadb_bank::MariaDbBank;
+use super::sql::postgres_bank::{IN_FLIGHT, PostgresBank};
 use crate::wire::bank_server::BankServer;
 use crate::{Bank, BankName, BankService, DecisionLog};
 

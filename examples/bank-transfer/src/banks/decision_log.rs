@@ -173,7 +173,7 @@ mod tests {
 
     use super::*;
     use crate::BankName;
-    use crate::banks::mariadb_bank::MariaDbBank;
+    use crate::banks::sql::mariadb_bank::MariaDbBank;
     use crate::database::{Database, Product};
 
     #[test]

@@ -17,9 +17,9 @@ use unanimo_participant::{
 };
 use unanimo_proto::transport::{Clock as _, SystemClock};
 
-use super::audit_locks::{AuditLocks, wait_for_cut};
-use super::bank::TRANSFER_TIMEOUT;
-use super::bank_request::BankRequest;
+use crate::banks::audit_locks::{AuditLocks, wait_for_cut};
+use crate::banks::bank::TRANSFER_TIMEOUT;
+use crate::banks::bank_request::BankRequest;
 use crate::{AccountId, BankName, Cents, Operation, Refusal};
 
 /// How long a bank waits for its server, which may be restarting.

@@ -14,9 +14,9 @@ use unanimo_participant::{
 };
 use unanimo_postgres::{BoxError, ConnectError, Postgres, Sql, Vote};
 
-use super::audit_locks::{AuditLocks, wait_for_cut};
-use super::bank::{TRANSFER_TIMEOUT, busy};
-use super::bank_request::BankRequest;
+use crate::banks::audit_locks::{AuditLocks, wait_for_cut};
+use crate::banks::bank::{TRANSFER_TIMEOUT, busy};
+use crate::banks::bank_request::BankRequest;
 use crate::{AccountId, Cents, Operation, Refusal};
 
 /// Maximum branches in flight. The server needs as many slots for prepared transactions.
