@@ -92,8 +92,8 @@
 //! # Metrics
 //!
 //! A service that installs a recorder of the [`metrics`](https://docs.rs/metrics) crate before it starts the participant
-//! gets times in doubt, votes, refusals and more; `docs/operations/metrics.md` lists them. [`Participant::statistics`] has the
-//! most important ones without a recorder.
+//! gets times in doubt, votes, refusals and more; `docs/operations/participant-metrics.md` lists them.
+//! [`Participant::statistics`] has the most important ones without a recorder.
 //!
 //! # How it works
 //!

@@ -1,5 +1,5 @@
-//! All metrics of a participant: names, labels and meanings. `docs/operations/metrics.md` explains how to read them, and a test
-//! compares the two.
+//! All metrics of a participant: names, labels and meanings. `docs/operations/participant-metrics.md` explains how to read them,
+//! and a test compares the two.
 //!
 //! A service that wants metrics installs a recorder of the `metrics` crate before it starts the participant. Every metric has the
 //! participant's name as a label, to distinguish participants in one process; all other labels have few values, never an id or free text
@@ -404,7 +404,10 @@ mod tests {
     fn the_operations_page_names_exactly_the_exported_metrics() {
         let exported_names: BTreeSet<&str> = ALL.iter().map(|metric| metric.name).collect();
         assert_eq!(exported_names.len(), ALL.len(), "duplicate metric name");
-        let page = include_str!("../../docs/operations/metrics.md");
+        let page = concat!(
+            include_str!("../../docs/operations/metrics.md"),
+            include_str!("../../docs/operations/participant-metrics.md")
+        );
         assert_eq!(named(page, "unanimo_participant_"), exported_names);
     }
 

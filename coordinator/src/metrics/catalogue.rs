@@ -372,7 +372,10 @@ mod tests {
     fn the_manual_lists_exactly_the_defined_metrics() {
         let defined: BTreeSet<&str> = ALL.iter().map(|metric| metric.name).collect();
         assert_eq!(defined.len(), ALL.len(), "names are unique");
-        let page = include_str!("../../../docs/operations/metrics.md");
+        let page = concat!(
+            include_str!("../../../docs/operations/metrics.md"),
+            include_str!("../../../docs/operations/participant-metrics.md")
+        );
         assert_eq!(named(page, "unanimo_coordinator_"), defined);
         let of_process: BTreeSet<&str> = process::ALL.iter().map(|(name, ..)| *name).collect();
         assert_eq!(named(page, "process_"), of_process);

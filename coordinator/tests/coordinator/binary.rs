@@ -476,7 +476,10 @@ fn a_node_serves_every_documented_metric_and_names_a_port_in_use() {
         page = scrape_metrics(&address).unwrap_or_default();
         page.contains("\nunanimo_coordinator_is_leader 1\n")
     });
-    let operations = include_str!("../../../docs/operations/metrics.md");
+    let operations = concat!(
+        include_str!("../../../docs/operations/metrics.md"),
+        include_str!("../../../docs/operations/participant-metrics.md")
+    );
     let named = operations.split('`').skip(1).step_by(2);
     let named: Vec<&str> = named
         .map(|text| text.split('{').next().unwrap_or_default())

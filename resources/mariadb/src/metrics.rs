@@ -1,5 +1,5 @@
-//! The metrics of this crate, in addition to those of the participant. `docs/operations/metrics.md` explains them, and a test compares that
-//! page with this list.
+//! The metrics of this crate, in addition to those of the participant. `docs/operations/participant-metrics.md` explains them, and a test
+//! compares that page with this list.
 
 use std::time::Duration;
 
@@ -97,7 +97,10 @@ mod tests {
 
     #[test]
     fn the_operations_page_names_exactly_the_exported_metrics() {
-        let page = include_str!("../../../docs/operations/metrics.md");
+        let page = concat!(
+            include_str!("../../../docs/operations/metrics.md"),
+            include_str!("../../../docs/operations/participant-metrics.md")
+        );
         let quoted = page.split('`').skip(1).step_by(2);
         let mut named: Vec<&str> = quoted
             .filter(|name| name.starts_with("unanimo_mariadb_"))
