@@ -142,12 +142,12 @@ impl Driver {
 
     /// Whether this node leads and has applied all earlier decisions.
     pub(crate) fn is_ready(&self) -> bool {
-        self.shared.ready.borrow().is_some()
+        self.shared.leader_term().is_ok()
     }
 
     /// Subscribes to the term in which this node leads and [is ready](Self::is_ready).
     pub(crate) fn readiness(&self) -> watch::Receiver<Option<u64>> {
-        self.shared.ready.subscribe()
+        self.shared.readiness()
     }
 
     /// Counts the transactions that this node is running.

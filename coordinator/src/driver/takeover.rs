@@ -42,7 +42,7 @@ pub(super) async fn lead_whenever_elected(weak: Weak<DriverState>, quorum_timeou
         shared.initialize_settings(term).await;
         tracing::info!(term, "leading");
         shared.participants.take_over();
-        shared.ready.send_replace(Some(term));
+        shared.become_ready(term);
         drop(shared);
         // Cancel safe: retention may stop at any point.
         tokio::select! {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use unanimo_core::participant::{RecoveredBranch, Recovery, RetentionIndex};
+use unanimo_core::participant::{RecoveredBranch, Recovery, RetentionIndex, Watermark};
 use unanimo_core::{
     BranchPhase, ClusterId, Contradiction, Finish, Generation, ParticipantId, Position, Record, TransactionId,
 };
@@ -127,13 +127,13 @@ impl<'a> Replay<'a> {
         let mut in_doubt: Vec<RecoveredBranch> = self.recovery.into_branches().collect();
         in_doubt.sort_by_key(|promise| promise.position);
         let state = self.checkpoint_state.latest();
-        let closed = state.closed.map(|closed| closed.below);
+        let watermark = Watermark::new(state.closed.map(|closed| closed.below));
         let is_in_doubt = |transaction| {
             in_doubt
                 .iter()
                 .any(|promise| promise.branch.transaction() == transaction)
         };
-        let is_over = |transaction| closed > Some(transaction) && !is_in_doubt(transaction);
+        let is_over = |transaction| watermark.closes(transaction) && !is_in_doubt(transaction);
         let previous_errors = self.table.failures(is_over)?;
         Ok(ReplayResult {
             in_doubt,

@@ -40,8 +40,8 @@ pub(super) struct DriverState {
     pub(super) ids: Arc<dyn IdSource>,
     pub(super) time: ClusterTime,
     /// The term in which this node leads and has applied all earlier decisions; none otherwise.
-    pub(super) ready: watch::Sender<Option<u64>>,
-    pub(super) running: Mutex<ActiveTransactions>,
+    ready: watch::Sender<Option<u64>>,
+    running: Mutex<ActiveTransactions>,
     pub(super) usage: Arc<TransactionUsage>,
     pub(super) lost: LostTransactions,
     pub(super) recent_decisions: RecentDecisions,
@@ -78,5 +78,15 @@ impl DriverState {
             recent_decisions: RecentDecisions::new(),
             tasks,
         }
+    }
+
+    /// Admits transactions in this term, until [`step_down`](Self::step_down). All earlier decisions must be applied.
+    pub(super) fn become_ready(&self, term: u64) {
+        self.ready.send_replace(Some(term));
+    }
+
+    /// Subscribes to the term in which this node leads and is ready.
+    pub(super) fn readiness(&self) -> watch::Receiver<Option<u64>> {
+        self.ready.subscribe()
     }
 }
