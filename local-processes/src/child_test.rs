@@ -13,9 +13,12 @@ pub fn rerun_test(name: &str, variables: &[(&str, &str)]) -> io::Result<()> {
         .arg(name)
         .envs(variables.iter().copied())
         .output()?;
-    let output = String::from_utf8_lossy(&output.stdout);
-    match output.contains("ok. 1 passed") {
+    let [stdout, stderr] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
+    match stdout.contains("ok. 1 passed") {
         true => Ok(()),
-        false => Err(io::Error::other(format!("with {variables:?}: {output}"))),
+        false => Err(io::Error::other(format!(
+            "with {variables:?}, {}: {stdout}{stderr}",
+            output.status
+        ))),
     }
 }
