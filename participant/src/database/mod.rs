@@ -29,7 +29,7 @@ pub use lockout::{LoginWatch, admit_heartbeat};
 pub use promise_checks::{count_lost, count_reappeared};
 pub use sql_faults::log_sql_fault;
 pub use sweep::{abort_interrupted, sweep};
-pub use trust_cache::TrustCache;
+pub use trust_cache::{TrustCache, has_unknown_issuer};
 pub use wrong_setting::{WrongSetting, join_settings};
 
 pub use crate::resource_manager::{BINDINGS, panic_text, queue_deadline};

@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use mysql_async::prelude::Queryable as _;
-use mysql_async::{Conn, Opts, OptsBuilder, SslOpts};
+use mysql_async::{Conn, DriverError, Opts, OptsBuilder, SslOpts};
 use thiserror::Error;
 use tokio::time::timeout;
 use unanimo_core::{error_chain, normalize_pem, trim_secret};
-use unanimo_participant::database::{HostAddresses, TrustCache, panic_text};
+use unanimo_participant::database::{HostAddresses, TrustCache, has_unknown_issuer, panic_text};
 
 use super::tls::with_system_roots;
 use crate::names::{LOCKS, Names};
@@ -153,13 +153,28 @@ impl Target {
 /// Opens a connection with the [`DEFAULTS`], within [`TIMEOUT`].
 async fn log_in(opts: OptsBuilder) -> Result<Conn, ConnectionError> {
     let connecting = async {
-        let mut connection = open(opts).await?;
+        let mut connection = open(opts).await.map_err(explain_tls_error)?;
         connection.query_drop(DEFAULTS).await?;
         Ok(connection)
     };
     timeout(TIMEOUT, connecting)
         .await
         .map_err(|_| ConnectionError::TimedOut)?
+}
+
+/// Adds the remedy to the errors that the default of verified TLS causes with a new server.
+fn explain_tls_error(error: mysql_async::Error) -> mysql_async::Error {
+    let text = error_chain(&error);
+    let explained = match error {
+        mysql_async::Error::Driver(DriverError::NoClientSslFlagFromServer) => {
+            "the server does not support TLS. Enable it (ssl_cert, ssl_key). Or set require_ssl=false in the connection string: then \
+             anyone on the network path can read and change all data, and impersonate the server"
+                .to_owned()
+        }
+        _ if has_unknown_issuer(&text) => format!("{text}; name the CA that issued the server's certificate in the option `issuers`"),
+        error => return error,
+    };
+    mysql_async::Error::Other(explained.into())
 }
 
 /// Opens a connection. The driver panics if the account needs an authentication plugin that is not compiled in, and offers no way to check

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use local_processes::{make_certificates, rerun_test};
 use tokio::time::{Instant, interval};
-use unanimo_mariadb::{Connector, MariaDb};
+use unanimo_mariadb::{ConnectionError, Connector, MariaDb};
 
 use crate::support::{TIMEOUT, World, connect_with_retry, start_server};
 
@@ -75,6 +75,7 @@ async fn the_server_certificate_is_verified() {
             "untrusted/ca.crt",
             "invalid peer certificate",
         ),
+        ("localhost", checked, "untrusted/ca.crt", "option `issuers`"),
         ("localhost", checked, "none.pem", "cannot read certificates"),
     ] {
         let refused = MariaDb::connect_with(options(host, settings, issuers)).await;
@@ -105,4 +106,19 @@ async fn the_server_certificate_is_verified() {
     replace("untrusted/ca.crt");
     let variables = [("SSL_CERT_FILE", changed.to_str().unwrap()), (SERVER_URL, &url)];
     rerun_test("the_server_certificate_is_verified", &variables).unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_server_without_tls_is_reported_with_the_remedies() {
+    let server = start_server(&[("ssl", "off")]);
+    let url = format!("{}?require_ssl=true&verify_ca=false", server.url("main"));
+    let connector = Connector::new(&url, None, None).unwrap();
+    let error = connect_with_retry(|| async {
+        match connector.connect().await.unwrap_err() {
+            timeout @ ConnectionError::TimedOut => Err(timeout.into()),
+            refusal => Ok(refusal.to_string()),
+        }
+    })
+    .await;
+    assert!(error.contains("require_ssl=false"), "{error}");
 }

@@ -85,6 +85,7 @@ async fn server_certificates_are_verified() {
     for (host, mode, root, expected) in [
         ("127.0.0.1", "verify-full", root, "not valid for name"),
         ("localhost", "verify-full", other, "invalid peer certificate"),
+        ("localhost", "verify-full", other, "sslrootcert=/path/root.pem"),
         ("127.0.0.1", "verify-ca", other, "invalid peer certificate"),
         ("localhost", "verify-full", None, "certificate"),
         (
