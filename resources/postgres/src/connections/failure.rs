@@ -7,6 +7,7 @@ use unanimo_core::{BUSY, causes};
 use unanimo_participant::database::log_sql_fault;
 use unanimo_participant::{ResourceError, TransactionId};
 
+use super::connection::TRANSACTION_TIMEOUTS;
 use super::driver::{BoxError, Cause, Driver};
 
 /// Why an operation or a statement failed.
@@ -32,7 +33,9 @@ impl Failure {
                 match classify(&code) {
                     ErrorClass::Unavailable if has_wrong_parameters::<D>(&*error) => Self::Refused(text),
                     ErrorClass::Unavailable => Self::Unavailable(error),
-                    ErrorClass::Refused if !is_stale::<D>(&*error) => Self::Refused(text),
+                    ErrorClass::Refused if !is_stale::<D>(&*error) && !has_no_slots::<D>(&*error) => {
+                        Self::Refused(text)
+                    }
                     ErrorClass::Busy | ErrorClass::Refused => Self::Refused(format!("{BUSY} {text}")),
                 }
             }
@@ -75,8 +78,7 @@ fn classify(code: &str) -> ErrorClass {
         "55P03" | "40P01" | "40001" | "57014" | "55006" => ErrorClass::Busy,
         // A resource is exhausted: connections, slots for prepared transactions, memory or disk space.
         code if code.starts_with("53") => ErrorClass::Busy,
-        // The server has ended the session, because its transaction was idle or open for too long.
-        "25P03" | "25P04" => ErrorClass::Unavailable,
+        code if TRANSACTION_TIMEOUTS.contains(&code) => ErrorClass::Unavailable,
         // The server is starting or shutting down, the connection is lost, or the server has become a standby.
         "25006" => ErrorClass::Unavailable,
         code if code.starts_with("57P") || code.starts_with("08") => ErrorClass::Unavailable,
@@ -89,7 +91,9 @@ pub(crate) fn log_if_fault<D: Driver>(transaction: TransactionId, error: &BoxErr
     // Syntax or privileges, exhausted resources, IO errors, internal errors.
     const CLASSES: [&str; 4] = ["42", "53", "58", "XX"];
     if let Some(Cause::Server { code, message, .. }) = causes(&**error).find_map(D::cause)
-        && (CLASSES.iter().any(|class| code.starts_with(class)) || has_wrong_parameters::<D>(&**error))
+        && (CLASSES.iter().any(|class| code.starts_with(class))
+            || has_wrong_parameters::<D>(&**error)
+            || has_no_slots::<D>(&**error))
     {
         log_sql_fault(transaction, message, &code);
     }
@@ -97,9 +101,23 @@ pub(crate) fn log_if_fault<D: Driver>(transaction: TransactionId, error: &BoxErr
 
 /// Whether a statement has too few or too many parameters, which sqlx does not check. A pooler reports lost connections with the same code.
 fn has_wrong_parameters<D: Driver>(error: &(dyn Error + 'static)) -> bool {
+    is_raised_by::<D>(error, "exec_bind_message", &SqlState::PROTOCOL_VIOLATION)
+}
+
+/// Whether `max_prepared_transactions` is zero. The start check rules that out, but the server may restart with another value.
+fn has_no_slots<D: Driver>(error: &(dyn Error + 'static)) -> bool {
+    is_raised_by::<D>(
+        error,
+        "MarkAsPreparing",
+        &SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
+    )
+}
+
+/// Whether this routine of the server has reported the error, with this code.
+fn is_raised_by<D: Driver>(error: &(dyn Error + 'static), routine: &str, state: &SqlState) -> bool {
     causes(error).any(|one| {
-        D::routine(one) == Some("exec_bind_message")
-            && matches!(D::cause(one), Some(Cause::Server { code, .. }) if code == SqlState::PROTOCOL_VIOLATION.code())
+        D::routine(one) == Some(routine)
+            && matches!(D::cause(one), Some(Cause::Server { code, .. }) if code == state.code())
     })
 }
 

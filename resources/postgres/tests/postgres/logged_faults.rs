@@ -1,9 +1,13 @@
 //! SQL errors that reach the service's log.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
+
+use local_processes::PostgresServer;
+use unanimo_core::BUSY;
+use unanimo_participant::ResourceManager as _;
 
 use crate::log;
-use crate::support::{Plan, Script, TIMEOUT, World, no};
+use crate::support::{Plan, Script, TIMEOUT, World, fresh_folder, no, take_seat, transaction};
 
 #[tokio::test]
 async fn faulty_sql_is_logged_but_a_routine_refusal_is_not() {
@@ -38,5 +42,47 @@ async fn a_fault_in_the_librarys_own_statement_is_logged() {
         assert!(begun.elapsed() < TIMEOUT, "the fault is not logged");
         number += 1;
         no(&manager, number, Plan::new([&[]; 3]).bytes()).await;
+    }
+}
+
+#[tokio::test]
+async fn a_server_that_returns_without_slots_causes_a_logged_and_retryable_no() {
+    log::start();
+    let mut server = PostgresServer::start(&fresh_folder(), &[("max_prepared_transactions", "400")]).unwrap();
+    let mut world = World::at(&server.url("postgres"), "without_slots").await;
+    let manager = world.start().await;
+    server.set(&[("max_prepared_transactions", "0")]);
+    server.restart().unwrap();
+    // The login lets the pools notice their closed connections.
+    world.client = crate::support::connect(&world.url).await;
+    let (begun, mut number) = (Instant::now(), 0);
+    while number == 0 || log::lines(&["statement failed", "prepared transactions are disabled"]) == 0 {
+        assert!(begun.elapsed() < TIMEOUT, "the fault is not logged");
+        number += 1;
+        let reason = no(&manager, number, take_seat(1)).await;
+        assert!(
+            reason.starts_with(BUSY) && reason.contains("disabled"),
+            "{reason}"
+        );
+    }
+    assert!(world.taken().await.is_empty());
+}
+
+#[tokio::test]
+async fn a_timeout_between_two_statements_is_logged() {
+    log::start();
+    let world = World::new("logged_timeout").await;
+    let manager = world.start().await;
+    let operation = Script::new(&["set local idle_in_transaction_session_timeout = 1"]).bytes();
+    manager.prepare(transaction(1), operation).await.unwrap();
+    let (begun, mut polls) = (Instant::now(), tokio::time::interval(Duration::from_millis(10)));
+    while log::lines(&[
+        "WARN",
+        "rolled back an open transaction",
+        "idle-in-transaction timeout",
+    ]) == 0
+    {
+        assert!(begun.elapsed() < TIMEOUT, "the timeout is not logged");
+        polls.tick().await;
     }
 }
