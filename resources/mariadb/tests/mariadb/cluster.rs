@@ -218,3 +218,56 @@ async fn an_exhausted_pool_votes_no_before_a_short_voting_deadline() {
         "busy: all database connections are in use"
     );
 }
+
+/// Sells all stock to 32 concurrent orders for 7 rows. No order gets a second attempt.
+async fn sell_out_hot_rows(world: &World, shop: &Shop, stock: &ParticipantOptions) {
+    const ITEMS: usize = 7;
+    const IN_STOCK: usize = 4;
+    let fill = format!("delete from stock; insert into stock select seq, {IN_STOCK} from seq_1_to_{ITEMS}");
+    world.run(&fill).await;
+    let client = shop.client();
+    let buy = async |number: usize| {
+        let item = serde_json::to_vec(&(number % ITEMS + 1).to_string()).unwrap();
+        let branches = vec![(stock.name.clone(), Operation::new(item))];
+        client
+            .submit(client.new_transaction(), branches, TIMEOUT)
+            .await
+            .unwrap()
+    };
+    let mut sold = [0; ITEMS];
+    for (number, decision) in join_all((0..32).map(buy)).await.into_iter().enumerate() {
+        match decision {
+            Decision::Commit => sold[number % ITEMS] += 1,
+            Decision::Abort(reason) => assert!(reason.to_string().contains("there is no"), "{reason}"),
+        }
+    }
+    assert_eq!(sold, [IN_STOCK; ITEMS]);
+    let written = format!(
+        "select sum(free) = 0 and (select count(*) from sold) = {} from stock",
+        ITEMS * IN_STOCK
+    );
+    world.wait_until(&written).await;
+}
+
+/// Orders that wait for a row occupy all 16 connections. Only a decision releases the row.
+#[tokio::test(flavor = "multi_thread")]
+async fn contended_xa_transactions_sell_out() {
+    let (world, shop) = (World::new("hot_xa").await, Shop::start().await);
+    let stock = shop.options("hot_xa", 1);
+    let xa = connect_xa(database_options(&world.url, &stock)).await;
+    let sell = async |mut sql: Sql, item: String| {
+        Stock.confirm(&mut sql, &item).await?;
+        Stock.reserve(&mut sql, &item).await
+    };
+    shop.serve(stock.clone(), xa.operation(sell)).await;
+    sell_out_hot_rows(&world, &shop, &stock).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn contended_reservations_sell_out() {
+    let (world, shop) = (World::new("hot_reserving").await, Shop::start().await);
+    let stock = shop.options("hot_reserving", 1);
+    let server = connect(&world.url, &stock).await;
+    shop.serve(stock.clone(), server.reservation(Stock)).await;
+    sell_out_hot_rows(&world, &shop, &stock).await;
+}

@@ -98,6 +98,15 @@ impl Servers {
     }
 }
 
+/// The start check sees only the primary. PostgreSQL itself refuses a standby that could not take over all its prepared transactions.
+#[tokio::test]
+async fn a_standby_with_fewer_slots_does_not_start() {
+    let mut servers = Servers::start("fewer_slots").await;
+    servers.standby.set(&[("max_prepared_transactions", "399")]);
+    let error = servers.standby.restart().unwrap_err().to_string();
+    assert!(error.contains("max_prepared_transactions = 399"), "{error}");
+}
+
 /// Waits until a process knows that the server has prepared its transaction.
 async fn wait_for_promise(process: &Process) {
     process.wait_until(|statistics| statistics.in_doubt > 0).await;
