@@ -35,7 +35,10 @@ pub enum ServerError {
         version: String,
     },
     /// Some settings have to change.
-    #[error("unsupported server settings: {}", join_settings(.0))]
+    #[error(
+        "unsupported server settings: {}. On a managed server, change server-wide settings in the provider's parameters",
+        join_settings(.0)
+    )]
     Settings(Vec<WrongSetting>),
     /// Galera does not support XA.
     #[error(
@@ -53,7 +56,7 @@ pub enum ServerError {
         user: String,
         /// Why the table cannot be created or used.
         reason: String,
-        /// The SQL that an administrator has to run to create the table and grant the privileges.
+        /// The SQL that creates the table and grants the privileges, and does the same for other tables that the check has refused.
         sql: String,
     },
     /// The check itself failed.
@@ -133,11 +136,9 @@ pub(crate) async fn check(
         false => [(TABLE, CREATE)].as_slice(),
         true => &tables::ALL,
     };
-    for (table, create) in needed {
-        create_table(connection, table, create).await?;
-    }
+    create_tables(connection, needed).await?;
     warn_of_replication(connection).await?;
-    warn_of_user_limit(connection, connections).await?;
+    warn_of_connection_limits(connection, connections).await?;
     warn_of_other_engines(connection).await
 }
 
@@ -158,6 +159,22 @@ fn parse_version(version: &str) -> (u32, u32) {
     let version = version.strip_prefix("5.5.5-").unwrap_or(version);
     let mut numbers = version.split(['.', '-']).map(|part| part.parse().unwrap_or(0));
     (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0))
+}
+
+/// Creates the participant's tables. One error has the SQL for all unusable tables, so that an administrator has to act only once.
+async fn create_tables(connection: &mut Conn, tables: &[(&'static str, &str)]) -> Result<(), ServerError> {
+    let mut result = Ok(());
+    for (table, create) in tables {
+        match (create_table(connection, table, create).await, &mut result) {
+            (Ok(()), _) => {}
+            (Err(ServerError::Table { sql: more, .. }), Err(ServerError::Table { sql, .. })) => {
+                *sql += &format!("\n{more}")
+            }
+            (Err(first @ ServerError::Table { .. }), _) => result = Err(first),
+            (Err(error), _) => return Err(error),
+        }
+    }
+    result
 }
 
 /// Creates a table if it is missing, and checks that the user may use it.
@@ -220,18 +237,25 @@ async fn warn_of_replication(connection: &mut Conn) -> Result<(), ServerError> {
     Ok(())
 }
 
-/// Warns if the database user's connection limit is too low. This is not an error, because a lightly loaded service stays below the limit.
-async fn warn_of_user_limit(connection: &mut Conn, connections: usize) -> Result<(), ServerError> {
-    // The session's value is the account's limit, or else the server's. Zero and negative values are special, not connection counts.
-    let query = "select greatest(@@max_user_connections, 0)";
-    let limit: usize = connection.query_first(query).await?.unwrap_or_default();
-    if (1..connections).contains(&limit) {
-        tracing::warn!(
-            limit,
-            connections,
-            "the database user may open fewer connections than this participant needs: under load, operations fail and commits \
-             are delayed. Raise max_user_connections, or lower MariaDbOptions::connections"
-        );
+/// Warns if the connection limit of the server or of the database user is too low. This is not an error, because a lightly loaded service
+/// stays below the limit.
+pub(crate) async fn warn_of_connection_limits(
+    connection: &mut Conn,
+    connections: usize,
+) -> Result<(), ServerError> {
+    // The session's `max_user_connections` is the account's limit, or else the server's. Zero and negative values are special, not
+    // connection counts.
+    let query = "select @@max_connections, greatest(@@max_user_connections, 0)";
+    let (of_server, of_user): (usize, usize) = connection.query_first(query).await?.unwrap_or_default();
+    for (setting, limit) in [("max_connections", of_server), ("max_user_connections", of_user)] {
+        if (1..connections).contains(&limit) {
+            tracing::warn!(
+                limit,
+                connections,
+                "the database user may open fewer connections than this participant needs: under load, operations fail and commits \
+                 are delayed. Raise {setting}, or lower MariaDbOptions::connections"
+            );
+        }
     }
     Ok(())
 }

@@ -125,7 +125,7 @@ impl MariaDb {
             shares_journal: options.shares_journal,
         };
         let mut connection = target.connect().await?;
-        let connections = options.connections + options.finishing_connections;
+        let connections = options.max_connections();
         with_check_timeout(check(&mut connection, connections, options.shares_journal)).await?;
         Ok(Self {
             options,

@@ -66,6 +66,11 @@ impl MariaDbOptions {
             sweep_pause: Duration::from_secs(10),
         }
     }
+
+    /// Maximum connections of a process without holds: its two pools, and one for the heartbeats of a shared journal.
+    pub(crate) fn max_connections(&self) -> usize {
+        self.connections + self.finishing_connections + usize::from(self.shares_journal)
+    }
 }
 
 impl fmt::Debug for MariaDbOptions {

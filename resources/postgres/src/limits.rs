@@ -41,11 +41,11 @@ impl ProcessDemand {
         }
     }
 
-    /// The demand of a service with reservations: no slots, but separate connections for decisions.
-    pub(crate) fn reserving(self, decisions: usize) -> Self {
+    /// The demand of a service with reservations: no slots, but separate connections for decisions and holds.
+    pub(crate) fn reserving(self, separate: usize) -> Self {
         Self {
             slots: 0,
-            connections: self.connections + decisions,
+            connections: self.connections + separate,
         }
     }
 }
@@ -78,10 +78,10 @@ impl Limits {
             && limit < connections + self.reserved_connections
         {
             let remedy = format!(
-                "{subject} may open {connections} connections, and {} are reserved for superusers. Run `alter system set \
+                "{subject} may open {connections} connections, and the server reserves {} for privileged roles. Run `alter system set \
                  max_connections = {}`{times} and restart the server (standbys first), or lower PostgresOptions::connections",
                 self.reserved_connections,
-                2 * connections
+                2 * connections + self.reserved_connections
             );
             too_low.push(WrongSetting {
                 name: "max_connections",

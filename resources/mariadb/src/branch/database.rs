@@ -56,6 +56,8 @@ pub(crate) struct Database {
     decision_queue: DecisionQueue,
     /// Connections for holds. A separate pool, so that customers cannot starve transactions of connections.
     holds: Pool,
+    /// Maximum connections of this process if it offers holds.
+    connections_with_holds: usize,
     operation_timeout: Duration,
     /// The journal in the database. Used only by a participant without a data folder.
     journal: Journal,
@@ -91,6 +93,7 @@ impl Database {
         Self {
             branches: Branches::default(),
             holds: pool(holds, options.connections),
+            connections_with_holds: options.max_connections() + options.connections,
             hold_expiry: HoldExpiry::new(
                 options.participant.clone(),
                 options.connections,
@@ -122,6 +125,10 @@ impl Database {
 
     pub(crate) fn journal(&self) -> &Journal {
         &self.journal
+    }
+
+    pub(crate) fn connections_with_holds(&self) -> usize {
+        self.connections_with_holds
     }
 
     pub(crate) fn hold_expiry(&self) -> &HoldExpiry {

@@ -16,7 +16,7 @@ use super::cancelled_call::kill_if_cancelled;
 use super::decision::{End, unreadable};
 use super::{Reservation, Reservations, hold_table};
 use crate::branch::database::Database;
-use crate::check::{create_table, with_check_timeout};
+use crate::check::{create_table, warn_of_connection_limits, with_check_timeout};
 use crate::connections::deadline::{TIMEOUT, unavailable, with_timeout};
 use crate::connections::failure::{BoxError, Failure};
 use crate::connections::session::{BEGIN, RELEASE_GUARD, ROLLBACK, Session};
@@ -170,6 +170,8 @@ impl<R: Reservation> Reservations<R> {
             let mut connection = self.database.target().connect().await.map_err(unavailable)?;
             let created = create_table(&mut connection, hold_table::TABLE, hold_table::CREATE);
             with_check_timeout(created).await.map_err(unavailable)?;
+            let checked = warn_of_connection_limits(&mut connection, self.database.connections_with_holds());
+            with_check_timeout(checked).await.map_err(unavailable)?;
             // Ignores a failed disconnect, because the table exists and this connection is not used again.
             let _ = with_timeout(connection.disconnect()).await;
             let Self {

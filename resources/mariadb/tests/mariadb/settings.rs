@@ -160,11 +160,16 @@ async fn missing_privileges_are_reported_with_the_grant() {
         .await;
     let mut options = world.options();
     options.url = options.url.replace("root@", "no_rights@");
-    let error = expect_connect_error(options.clone()).await;
-    let ConnectError::Server(ServerError::Table { sql, .. }) = &error else {
-        panic!("{error}");
-    };
-    world.run(sql).await;
+    // A shared journal needs several tables, and one error has the SQL for all of them.
+    for shares_journal in [true, false] {
+        options.shares_journal = shares_journal;
+        let error = expect_connect_error(options.clone()).await;
+        let ConnectError::Server(ServerError::Table { sql, .. }) = &error else {
+            panic!("{error}");
+        };
+        world.run(sql).await;
+        connect_with_retry(|| MariaDb::connect_with(options.clone())).await;
+    }
     world.reserving_with(options.clone()).await;
     options.url.truncate(options.url.len() - "no_rights".len());
     let error = expect_connect_error(options).await.to_string();
@@ -407,6 +412,31 @@ async fn idle_connections_do_not_starve_commits_at_the_user_limit() {
     committed.await.unwrap();
     assert_eq!(world.lamps().await, (19, 1));
     assert!(warnings.contains("Raise max_user_connections"), "{warnings}");
+}
+
+#[tokio::test]
+async fn heartbeats_and_holds_count_towards_connection_limits() {
+    let world = World::new("hold_limit").await;
+    world
+        .run("create user hold_limit@'%' with max_user_connections 24; grant all on hold_limit.* to hold_limit@'%'")
+        .await;
+    let mut options = world.options();
+    options.url = options.url.replace("root@", "hold_limit@");
+    assert_eq!(start_warnings(options.clone()).await, "");
+    let mut shared = options.clone();
+    shared.shares_journal = true;
+    let warnings = start_warnings(shared).await;
+    assert!(warnings.contains("Raise max_user_connections"), "{warnings}");
+
+    // The server's limit suffices without the pool for holds.
+    let mut many = world.options();
+    many.connections = 600;
+    for (options, setting) in [(options, "max_user_connections"), (many, "max_connections")] {
+        let (manager, warnings) = (world.reserving_with(options).await, Warnings::default());
+        manager.holds().with_subscriber(warnings.clone()).await.unwrap();
+        let warnings = warnings.0.lock().unwrap();
+        assert!(warnings.contains(&format!("Raise {setting}")), "{warnings}");
+    }
 }
 
 #[tokio::test]

@@ -23,7 +23,10 @@ pub(super) const TIMELINE: &str = "left(pg_walfile_name(pg_current_wal_lsn()), 8
 #[derive(Debug, Error)]
 pub enum ServerError {
     /// Some settings have to change.
-    #[error("unsupported server settings: {}", join_settings(.0))]
+    #[error(
+        "unsupported server settings: {}. On a managed server, change server-wide settings in the provider's parameters",
+        join_settings(.0)
+    )]
     Settings(Vec<WrongSetting>),
     /// The role cannot create a missing table, or lacks privileges on an existing one.
     #[error(
@@ -36,7 +39,7 @@ pub enum ServerError {
         role: String,
         /// Why the table cannot be created or used.
         reason: String,
-        /// The SQL that creates the table and grants the privileges.
+        /// The SQL that creates the table and grants the privileges, and does the same for other tables that the check has refused.
         sql: String,
     },
     /// A table of the participant is partitioned, or has child tables.
@@ -98,7 +101,8 @@ pub(crate) async fn check(
     let query = "select current_setting('server_version_num'), current_setting('max_prepared_transactions'), \
                  current_setting('synchronous_commit'), pg_is_in_recovery(), current_setting('fsync'), \
                  session_user, current_setting('server_version'), current_setting('max_connections'), \
-                 current_setting('superuser_reserved_connections'), current_setting('default_transaction_read_only')";
+                 current_setting('superuser_reserved_connections'), current_setting('default_transaction_read_only'), \
+                 current_setting('reserved_connections', true)";
     let rows = connection.rows(query).await?;
     let value = |index| column(rows.first(), index).to_owned();
     // The settings of a role apply only to sessions that log in as this role.
@@ -107,7 +111,8 @@ pub(crate) async fn check(
     let limits = Limits {
         slots: number(1),
         connections: (!connection.is_pooled).then(|| number(7)),
-        reserved_connections: number(8),
+        // The second setting exists from PostgreSQL 16 on.
+        reserved_connections: number(8) + number(10),
         connection_limits: connection_limits(connection).await?,
     };
     let mut wrong = limits.too_low(demand, 1);
@@ -149,12 +154,11 @@ pub(crate) async fn check(
     if !shares_journal {
         check_timeline(connection).await?;
     }
-    create_unpartitioned(connection, marks::TABLE, marks::CREATE).await?;
+    let mut needed = vec![(marks::TABLE, marks::CREATE)];
     if shares_journal {
-        for (table, statement) in tables::ALL {
-            create_unpartitioned(connection, table, statement).await?;
-        }
+        needed.extend(tables::ALL);
     }
+    create_all(connection, &needed).await?;
     Ok(CheckedServer {
         too_few_slots: wrong.pop(),
         limits,
@@ -240,6 +244,25 @@ pub(crate) async fn check_pooler(connection: &Connection, role: Option<&str>) ->
         true => Ok(()),
         false => Err(ServerError::Settings(wrong)),
     }
+}
+
+/// Creates the participant's tables. One error has the SQL for all unusable tables, so that an administrator has to act only once.
+async fn create_all(connection: &Connection, tables: &[(&'static str, &str)]) -> Result<(), ServerError> {
+    let mut result = Ok(());
+    for (table, statement) in tables {
+        match (
+            create_unpartitioned(connection, table, statement).await,
+            &mut result,
+        ) {
+            (Ok(()), _) => {}
+            (Err(ServerError::Table { sql: more, .. }), Err(ServerError::Table { sql, .. })) => {
+                *sql += &format!("\n{more}")
+            }
+            (Err(first @ ServerError::Table { .. }), _) => result = Err(first),
+            (Err(error), _) => return Err(error),
+        }
+    }
+    result
 }
 
 /// Like [`create`], for a table of the participant. Marks, promises and reservations are cleaned up by `ctid`, which is unique within one

@@ -103,21 +103,26 @@ impl StartCheck {
         started.await.map(drop)
     }
 
-    /// Counts the pool for holds towards the connections that this process may need.
+    /// Counts the pool for holds towards the connections that this process may need, and warns if the server's limits are too low for it.
     pub(crate) fn count_hold_connections(&self, connections: usize) {
         self.hold_connections.store(connections, Ordering::Relaxed);
+        self.warn_of_limits(self.max_processes.fetch_max(1, Ordering::Relaxed).max(1));
     }
 
     /// Warns if the server's limits are too low for this number of processes, once for each new maximum.
     pub(crate) fn check_limits(&self, processes: usize) {
-        if self.max_processes.fetch_max(processes, Ordering::Relaxed) >= processes {
-            return;
+        if self.max_processes.fetch_max(processes, Ordering::Relaxed) < processes {
+            self.warn_of_limits(processes);
         }
-        let mut demand = match self.reserves() {
-            true => self.demand.reserving(self.decision_connections),
+    }
+
+    fn warn_of_limits(&self, processes: usize) {
+        let holds = self.hold_connections.load(Ordering::Relaxed);
+        // Holds need reservations, and may be enabled before the participant starts.
+        let demand = match self.reserves() || holds > 0 {
+            true => self.demand.reserving(self.decision_connections + holds),
             false => self.demand,
         };
-        demand.connections += self.hold_connections.load(Ordering::Relaxed);
         for setting in self.checked.limits.too_low(demand, processes) {
             let participant = &self.server.names.participant;
             tracing::warn!(%participant, processes, "the server's limits are too low for all processes under load: {setting}");

@@ -2,17 +2,19 @@
 
 use std::time::Duration;
 
+use local_processes::PostgresServer;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
 use unanimo_participant::ResourceManager as _;
 use unanimo_postgres::{ConnectError, Connector, PostgresOptions, ServerError};
 
 use crate::driver::Postgres;
+use crate::log;
 use crate::pooler::Pooler;
 use crate::reservations::take_lamp;
 use crate::support::{
-    CONNECTIONS, Plans, SLOTS, Script, TIMEOUT, World, commit, connect, server_url, take_seat, transaction,
-    yes,
+    CONNECTIONS, Plans, SLOTS, Script, TIMEOUT, World, commit, connect, fresh_folder, server_url, take_seat,
+    transaction, yes,
 };
 
 async fn connect_error(options: PostgresOptions) -> ConnectError {
@@ -87,6 +89,49 @@ async fn a_low_connection_limit_of_the_role_is_reported() {
 }
 
 #[tokio::test]
+async fn reserved_connections_count_in_the_check_and_in_its_remedy() {
+    let mut server = PostgresServer::start(&fresh_folder(), &[("max_connections", "20")]).unwrap();
+    let world = World::at(&server.url("postgres"), "reserved_connections").await;
+    let has_second_setting = "select current_setting('reserved_connections', true) is not null";
+    let has_second_setting = world.client.query_one(has_second_setting, &[]).await.unwrap();
+    server.set(match has_second_setting.get(0) {
+        true => &[
+            ("superuser_reserved_connections", "9"),
+            ("reserved_connections", "9"),
+        ],
+        false => &[("superuser_reserved_connections", "18")],
+    });
+    server.restart().unwrap();
+    let mut options = world.options();
+    (options.connections, options.finishing_connections) = (1, 1);
+    let error = connect_error(options.clone()).await.to_string();
+    assert!(
+        error.contains("`alter system set max_connections = 26`"),
+        "{error}"
+    );
+    server.set(&[("max_connections", "26")]);
+    server.restart().unwrap();
+    Postgres::connect_with(options).await.unwrap();
+}
+
+#[tokio::test]
+async fn holds_warn_if_their_connections_exceed_a_limit() {
+    log::start();
+    let world = World::new("hold_limit").await;
+    let role =
+        "create role hold_limit login connection limit 40; grant all on schema hold_limit to hold_limit";
+    world.client.batch_execute(role).await.unwrap();
+    let mut options = world.options();
+    options.url = options.url.replace("postgres@", "hold_limit@");
+    let manager = Postgres::connect_with(options).await.unwrap().reservation(Plans);
+    manager.holds().await.unwrap();
+    assert_eq!(
+        log::lines(&["may open 50 connections", "alter role hold_limit"]),
+        1
+    );
+}
+
+#[tokio::test]
 async fn a_service_with_reservations_needs_connections_for_its_decisions() {
     let world = World::with_stock("decision_connections").await;
     let mut options = world.options();
@@ -116,12 +161,16 @@ async fn a_privilege_error_includes_the_grant_statement() {
     world.client.batch_execute(role).await.unwrap();
     let mut options = world.options();
     options.url = options.url.replace("postgres@", "no_rights@");
-    let error = connect_error(options.clone()).await;
-    let ConnectError::Server(ServerError::Table { sql, .. }) = &error else {
-        panic!("{error}");
-    };
-    world.client.batch_execute(sql).await.unwrap();
-    Postgres::connect_with(options).await.unwrap();
+    // A shared journal needs several more tables, and one error has the SQL for all of them.
+    for shares_journal in [false, true] {
+        options.shares_journal = shares_journal;
+        let error = connect_error(options.clone()).await;
+        let ConnectError::Server(ServerError::Table { sql, .. }) = &error else {
+            panic!("{error}");
+        };
+        world.client.batch_execute(sql).await.unwrap();
+        Postgres::connect_with(options.clone()).await.unwrap();
+    }
 }
 
 #[tokio::test]
