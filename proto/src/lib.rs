@@ -23,6 +23,8 @@ mod reflection;
 mod settlement;
 
 pub use context::{BRANCH_KEY, BadContext, BranchReport, BranchState, CONTEXT_KEY, Context, HOLD_KEY};
+#[allow(deprecated, reason = "exports the alias")]
+pub use convert::Registering;
 pub use convert::{
     AbortMessage, CommitMessage, Inquiry, InquiryAnswer, MalformedMessage, MalformedRegistration, Outcome,
     ParticipantAnswer, ParticipantCall, ParticipantMessage, ParticipantReply, PrepareMessage, PrepareVote,
@@ -39,10 +41,6 @@ pub use participant_version::{add_version, forward_version, version_in};
 #[cfg(feature = "reflection")]
 pub use reflection::with_reflection;
 pub use settlement::{is_settled_by_operator, settled_by_operator};
-
-/// Alias of [`SingleAddressRegistration`], for backward compatibility.
-#[deprecated(note = "use `SingleAddressRegistration`")]
-pub type Registering = SingleAddressRegistration;
 
 /// The public messages and services, package `unanimo.v1`.
 #[allow(missing_docs, unreachable_pub, clippy::all)]

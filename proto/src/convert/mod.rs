@@ -32,6 +32,8 @@ pub(crate) use participant_answers::{answers_from_wire, answers_to_wire};
 pub use participant_calls::{ParticipantCall, ParticipantMessage};
 pub(crate) use participant_calls::{calls_from_wire, calls_to_wire};
 pub use prepare::{PrepareMessage, PrepareVote};
+#[allow(deprecated, reason = "exports the alias")]
+pub use register::Registering;
 pub(crate) use register::addresses_to_wire;
 pub use register::{MalformedRegistration, RegisterMessage, RegistrationReceipt, SingleAddressRegistration};
 pub(crate) use trace::{trace_from_wire, trace_to_wire};

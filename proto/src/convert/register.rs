@@ -125,6 +125,10 @@ pub struct SingleAddressRegistration {
     pub registration: Registration,
 }
 
+/// Alias of [`SingleAddressRegistration`], for backward compatibility.
+#[deprecated(note = "use `SingleAddressRegistration`")]
+pub type Registering = SingleAddressRegistration;
+
 impl SingleAddressRegistration {
     /// Converts the message for the wire.
     pub fn to_wire(&self, cluster: &ClusterId) -> v1::RegisterRequest {
