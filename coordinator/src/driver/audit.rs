@@ -127,11 +127,11 @@ impl Driver {
     /// Adds an entry to the trail, if this node is the leader.
     pub(crate) async fn record_command(&self, entry: AuditEntry) -> Result<(), SettingError> {
         let shared = &self.shared;
-        shared.leader_term()?;
+        shared.leader.term()?;
         shared.check_audit_level()?;
         let time = self.assign_timestamp(&entry);
         let entry = AuditEntry { time, ..entry };
-        shared.propose(Command::Audit(entry.bounded())).await?;
+        shared.table.propose(Command::Audit(entry.bounded())).await?;
         Ok(())
     }
 

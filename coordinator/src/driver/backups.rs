@@ -39,7 +39,7 @@ impl Driver {
     /// Streams a backup of the cluster.
     pub(crate) async fn backup(&self) -> Result<BackupPieces, BackupRefusal> {
         let shared = &self.shared;
-        shared.leader_term()?;
+        shared.leader.term()?;
         if shared.replica.settings().is_none() {
             return Err(BackupRefusal::NoIdentity);
         }

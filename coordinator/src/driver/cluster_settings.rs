@@ -204,7 +204,7 @@ impl DriverState {
 
     /// Whether the cluster has just formed: it has neither settings nor a cluster time.
     pub(super) fn is_new(&self) -> bool {
-        let has_no_time = matches!(self.horizon(), Ok(horizon) if horizon == Horizon::default());
+        let has_no_time = matches!(self.table.horizon(), Ok(horizon) if horizon == Horizon::default());
         self.replica.settings().is_none() && has_no_time
     }
 
@@ -284,7 +284,7 @@ impl Driver {
     /// Raises the cluster to the highest level of this version, if every member supports it. Returns the level.
     pub(crate) async fn finish_upgrade(&self) -> Result<Level, SettingError> {
         let shared = &self.shared;
-        shared.leader_term()?;
+        shared.leader.term()?;
         if let Some(settings) = shared
             .replica
             .settings()
@@ -298,14 +298,14 @@ impl Driver {
 
     /// Changes the retention window of decisions and idempotency keys.
     pub(crate) async fn set_window(&self, seconds: u64) -> Result<(), SettingError> {
-        self.shared.leader_term()?;
+        self.shared.leader.term()?;
         check_window(seconds).map_err(SettingError::Window)?;
         self.change(Setting::Window(Duration::from_secs(seconds))).await
     }
 
     /// Accepts participants of a lost cluster.
     pub(crate) async fn accept_participants_of(&self, lost: ClusterIdentity) -> Result<(), SettingError> {
-        self.shared.leader_term()?;
+        self.shared.leader.term()?;
         let level = self.shared.level();
         if level < Level::RECOVERY {
             return Err(SettingError::CannotReplace(level));
@@ -326,7 +326,7 @@ impl Driver {
         if self.shared.replica.settings().is_none() {
             return Err(SettingError::NoSettings);
         }
-        let applied = self.shared.propose(Command::Configure(setting)).await?;
+        let applied = self.shared.table.propose(Command::Configure(setting)).await?;
         self.shared.apply_settings(Some(applied));
         tracing::info!(?setting, "cluster setting changed");
         Ok(())
@@ -335,7 +335,7 @@ impl Driver {
     /// Removes a participant that will not come back.
     pub(crate) async fn remove_participant(&self, participant: ParticipantId) -> Result<(), SettingError> {
         let shared = &self.shared;
-        shared.leader_term()?;
+        shared.leader.term()?;
         if shared.replica.settings().is_none() {
             return Err(SettingError::NoSettings);
         }
@@ -351,7 +351,7 @@ impl Driver {
         let command = Command::Unregister {
             participant: participant.clone(),
         };
-        shared.propose(command).await?;
+        shared.table.propose(command).await?;
         shared.participants.remove(&participant);
         tracing::info!(%participant, "participant removed");
         Ok(())
@@ -397,10 +397,10 @@ impl DriverState {
             && let Command::Acknowledge { participants, .. } = &command
             && participants.contains(participant)
         {
-            self.propose(command).await?;
+            self.table.propose(command).await?;
         }
         // An acknowledgement of an earlier generation does not count (R11).
-        let record = self.record(transaction)?;
+        let record = self.table.record(transaction)?;
         let open = record.filter(|record| record.unacknowledged.contains(participant));
         Ok(open.map(|_| transaction))
     }

@@ -99,7 +99,7 @@ impl Driver {
 
     /// Cluster time and watermark as of this node's last applied entry.
     pub(crate) fn horizon(&self) -> Result<Horizon, DriverError> {
-        self.shared.horizon()
+        self.shared.table.horizon()
     }
 
     /// The inputs for the timestamp of a new id.
@@ -108,7 +108,7 @@ impl Driver {
         Ok(IdClocks {
             // Measured first, so that the horizon is at least as recent.
             lag: shared.replica.lag().measure(),
-            horizon: shared.horizon()?,
+            horizon: shared.table.horizon()?,
             settings: shared.replica.settings(),
             wall_clock: shared.time.wall_clock(),
             tolerance: shared.time.tolerance(),
@@ -142,12 +142,12 @@ impl Driver {
 
     /// Whether this node leads and has applied all earlier decisions.
     pub(crate) fn is_ready(&self) -> bool {
-        self.shared.leader_term().is_ok()
+        self.shared.leader.term().is_ok()
     }
 
     /// Subscribes to the term in which this node leads and [is ready](Self::is_ready).
     pub(crate) fn readiness(&self) -> watch::Receiver<Option<u64>> {
-        self.shared.readiness()
+        self.shared.leader.readiness()
     }
 
     /// Counts the transactions that this node is running.
@@ -157,7 +157,7 @@ impl Driver {
 
     /// Refuses new transactions, and waits up to `timeout` until the callers of the active ones have their answers.
     pub(crate) async fn drain(&self, timeout: Duration) {
-        self.shared.running().hand_over();
+        self.shared.leader.running().hand_over();
         let deadline = Instant::now() + timeout;
         loop {
             let all_answered = self.shared.usage.in_flight() == 0;
@@ -172,7 +172,7 @@ impl Driver {
     /// Stops all tasks and releases the replica. Active transactions are left to the next leader.
     pub(crate) async fn stop(&self, timeout: Duration) {
         self.shared.tasks.cancel();
-        self.shared.step_down();
+        self.shared.leader.step_down();
         self.shared.tasks.wait(timeout).await;
     }
 }

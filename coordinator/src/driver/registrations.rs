@@ -40,7 +40,7 @@ impl Driver {
         registering: RegisterMessage,
         origin: Option<&str>,
     ) -> Result<Option<Position>, DriverError> {
-        self.shared.leader_term()?;
+        self.shared.leader.term()?;
         let RegisterMessage {
             participant,
             mut registration,
@@ -59,7 +59,7 @@ impl Driver {
             participant: participant.clone(),
             registration,
         };
-        let result = self.shared.propose(command).await?;
+        let result = self.shared.table.propose(command).await?;
         if let RegistrationReply::LaterPosition(position) = RegistrationReply::of(purpose, &offered, &result)
         {
             return Ok(Some(position));
@@ -93,7 +93,7 @@ impl Driver {
 
     /// Refuses a participant that has never registered. Accepts a removed one, because it may still have transactions.
     pub(crate) fn check_known(&self, participant: &ParticipantId) -> Result<(), DriverError> {
-        match self.shared.registration(participant)? {
+        match self.shared.table.registration(participant)? {
             Some(_) => Ok(()),
             None => Err(DriverError::UnknownParticipant {
                 participant: participant.clone(),
@@ -113,7 +113,7 @@ impl Driver {
         let limit = shared.usage.limits().participants;
         let (guard, pending) = self.requests.pending_registrations.admit();
         // A no-op command as a barrier: it is applied after any in-flight registration whose call was cancelled.
-        shared.propose(Command::Advance(Horizon::default())).await?;
+        shared.table.propose(Command::Advance(Horizon::default())).await?;
         // The table is read after this participant is counted, so every other new participant is in the count, in the table, or briefly in
         // both. The limit therefore holds. Close to the limit, a participant may be refused although there is room, and retries.
         let known = shared.replica.count_registrations_async(limit).await;
@@ -177,7 +177,7 @@ impl DriverState {
         let is_same = |known: &Address| {
             *known == address || (address.is_unspecified() && known.port() == address.port())
         };
-        let known = self.registration(participant)?;
+        let known = self.table.registration(participant)?;
         let repeated = known.filter(|known| known.witness.generation == generation);
         if let Some(Addresses::One(known)) = repeated.as_deref().map(|known| &known.addresses)
             && known.parse().is_ok_and(|at| is_same(&at))

@@ -42,7 +42,7 @@ pub(super) async fn lead_whenever_elected(weak: Weak<DriverState>, quorum_timeou
         shared.initialize_settings(term).await;
         tracing::info!(term, "leading");
         shared.participants.take_over();
-        shared.become_ready(term);
+        shared.leader.become_ready(term);
         drop(shared);
         // Cancel safe: retention may stop at any point.
         tokio::select! {
@@ -50,7 +50,7 @@ pub(super) async fn lead_whenever_elected(weak: Weak<DriverState>, quorum_timeou
             () = retention::run(&weak, term) => {}
         }
         let Some(shared) = weak.upgrade() else { return };
-        shared.step_down();
+        shared.leader.step_down();
         shared.participants.hand_over();
         tracing::info!(term, "leadership lost");
     }
@@ -151,10 +151,12 @@ impl Sweep {
             self.after = Some(transaction);
             // The record is read again below, because the page may be stale: since the page was read, a task may have recorded its
             // acknowledgements and ended.
-            if shared.runs(transaction) || !shared.participants.windows.have_room(&record.unacknowledged) {
+            if shared.leader.runs(transaction)
+                || !shared.participants.windows.have_room(&record.unacknowledged)
+            {
                 continue;
             }
-            if let Ok(Some(record)) = shared.record(transaction) {
+            if let Ok(Some(record)) = shared.table.record(transaction) {
                 shared.resume(transaction, record, term);
             }
         }

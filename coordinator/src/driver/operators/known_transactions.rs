@@ -108,8 +108,8 @@ impl Driver {
         let shared = &self.shared;
         let progress = shared.progress(transaction).await;
         // Reads the watermark before the record: if the id is already closed and the later read finds no record, there will never be one.
-        let horizon = shared.horizon()?;
-        if let Some(record) = shared.record(transaction)? {
+        let horizon = shared.table.horizon()?;
+        if let Some(record) = shared.table.record(transaction)? {
             self.requests.in_doubt.remove(transaction);
             let progress = progress.map(|(_, progress)| progress);
             return Ok(Some(shared.decided(transaction, record, progress)));
@@ -142,7 +142,7 @@ impl DriverState {
         transaction: TransactionId,
     ) -> Option<(Instant, TransactionProgress)> {
         let (inspector, progress) = oneshot::channel();
-        let started = self.running().get(&transaction).map(|active| {
+        let started = self.leader.running().get(&transaction).map(|active| {
             active.inbox.send(TaskRequest::Inspect(inspector));
             active.started
         })?;

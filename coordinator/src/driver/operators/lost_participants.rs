@@ -13,11 +13,11 @@ impl Driver {
         participant: ParticipantId,
     ) -> Result<(), SettingError> {
         let shared = &self.shared;
-        shared.leader_term()?;
+        shared.leader.term()?;
         if shared.replica.settings().is_none() {
             return Err(SettingError::NoSettings);
         }
-        let Some(known) = shared.registration(&participant)? else {
+        let Some(known) = shared.table.registration(&participant)? else {
             return Err(DriverError::UnknownParticipant { participant }.into());
         };
         // Any id will do, because a participant replies even if it does not know the transaction.
@@ -25,7 +25,7 @@ impl Driver {
         let participants = &shared.participants;
         let answers = participants.answers_at(&known.addresses, &participant, any).await;
         // The participant may have started at another address while the call waited for its timeout.
-        let current = shared.registration(&participant)?;
+        let current = shared.table.registration(&participant)?;
         let has_registered = current.is_some_and(|current| current.has_registered_since(&known));
         if answers || has_registered {
             return Err(SettingError::NotLost(participant));
@@ -34,7 +34,7 @@ impl Driver {
             participant: participant.clone(),
             registration: RegistryEntry::of_lost(),
         };
-        shared.propose(command).await?;
+        shared.table.propose(command).await?;
         shared.participants.remove(&participant);
         tracing::warn!(%participant, "participant with lost data removed; its deliveries have ended");
         Ok(())

@@ -43,8 +43,8 @@ impl Driver {
         commits: bool,
     ) -> Result<Decision, ResolveError> {
         let shared = &self.shared;
-        let term = shared.leader_term()?;
-        shared.barrier().await?;
+        let term = shared.leader.term()?;
+        shared.table.barrier().await?;
         let decision = match commits {
             true => Decision::Commit,
             false => Decision::Abort(AbortReason::Requested),
@@ -57,7 +57,7 @@ impl Driver {
             ResolveStep::SeveralRequests => return Err(ResolveError::SeveralRequests(transaction)),
             ResolveStep::Decide(proposal) => proposal,
         };
-        let outcome = shared.record_decision(proposal, Duration::ZERO).await?;
+        let outcome = shared.table.record_decision(proposal, Duration::ZERO).await?;
         Ok(shared.deliver_without_votes(transaction, outcome, term)?)
     }
 }

@@ -18,7 +18,7 @@ impl Driver {
         by: Option<SerialNumber>,
     ) -> Result<(), SettingError> {
         let shared = &self.shared;
-        shared.leader_term()?;
+        shared.leader.term()?;
         shared.check_audit_level()?;
         let revoked = shared.replica.revoked();
         if !revoked.contains_key(&serial) && !may_revoke(&revoked, by.as_ref()) {
@@ -29,7 +29,7 @@ impl Driver {
             serial: serial.clone(),
             revocation: Revocation { expires, by },
         };
-        if let CommandResult::TooManyRevoked { revoked } = shared.propose(command).await? {
+        if let CommandResult::TooManyRevoked { revoked } = shared.table.propose(command).await? {
             return Err(SettingError::TooManyRevoked(revoked));
         }
         tracing::info!(%serial, expires = %expires.date(), "certificate revoked");
@@ -39,7 +39,7 @@ impl Driver {
     /// Undoes a revocation, so that all nodes accept the certificate again.
     pub(crate) async fn undo_revocation(&self, serial: SerialNumber) -> Result<(), SettingError> {
         let shared = &self.shared;
-        shared.leader_term()?;
+        shared.leader.term()?;
         shared.check_audit_level()?;
         if !shared.replica.revoked().contains_key(&serial) {
             return Err(SettingError::NotRevoked(serial));
@@ -52,7 +52,7 @@ impl Driver {
             serial: serial.clone(),
             revocation: undone,
         };
-        shared.propose(command).await?;
+        shared.table.propose(command).await?;
         tracing::info!(%serial, "certificate revocation undone");
         Ok(())
     }

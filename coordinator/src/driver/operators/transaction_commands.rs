@@ -55,7 +55,7 @@ impl Driver {
         let shared = &self.shared;
         let mut freshness = Freshness::Applied;
         loop {
-            shared.leader_term()?;
+            shared.leader.term()?;
             match coordinator::abort_voting(&**shared, transaction, freshness)? {
                 AbortVotingStep::Answer(decision) => return Ok(decision),
                 AbortVotingStep::ReadBarrier => freshness = shared.confirm_leadership().await?,
@@ -77,8 +77,8 @@ impl Driver {
         participant: ParticipantId,
     ) -> Result<Decision, SettleError> {
         let shared = &self.shared;
-        let term = shared.leader_term()?;
-        let record = shared.record(transaction)?;
+        let term = shared.leader.term()?;
+        let record = shared.table.record(transaction)?;
         let record = record.ok_or(SettleError::Undecided(transaction))?;
         if !record.members.contains(&participant) {
             // An abort that overtook its request records only the members that its initiator knew, but the task delivers it to all.
@@ -127,7 +127,7 @@ impl Driver {
             participants: Members::from([participant.clone()]),
             witnesses: witnesses.into_iter().collect(),
         };
-        shared.propose(acknowledged).await?;
+        shared.table.propose(acknowledged).await?;
         shared.end_delivery(transaction, participant, witness);
         Ok(record.decision)
     }
@@ -137,7 +137,7 @@ impl DriverState {
     /// Reports a member's acknowledgement to the transaction's task, which then stops delivering to that member. Includes the witness,
     /// because the task records the acknowledgements of all members again.
     fn end_delivery(&self, transaction: TransactionId, participant: ParticipantId, witness: Option<Witness>) {
-        if let Some(active) = self.running().get(&transaction) {
+        if let Some(active) = self.leader.running().get(&transaction) {
             let acknowledged = TransactionInput::Acknowledged { participant, witness };
             active.inbox.send(TaskRequest::Input(acknowledged));
         }

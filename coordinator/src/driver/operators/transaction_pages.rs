@@ -102,7 +102,7 @@ impl DriverState {
         older_than: Duration,
         end: &mut PageEnd,
     ) -> Vec<TransactionId> {
-        let running = self.running();
+        let running = self.leader.running();
         let from = after.map_or(Bound::Unbounded, Bound::Excluded);
         let (mut undecided, mut last) = (Vec::new(), None);
         for (index, (transaction, active)) in running.range((from, Bound::Unbounded)).enumerate() {

@@ -45,7 +45,7 @@ impl Driver {
         let shared = &self.shared;
         let mut freshness = Freshness::Applied;
         loop {
-            let term = shared.leader_term()?;
+            let term = shared.leader.term()?;
             let now = shared.time.wall_clock();
             match coordinator::abort(&**shared, transaction, &members, now, freshness)? {
                 AbortStep::Answer(decision) => return Ok(decision),
@@ -66,7 +66,7 @@ impl Driver {
         &self,
         transaction: TransactionId,
     ) -> Option<Result<Decision, DriverError>> {
-        let active = Arc::clone(self.shared.running().get(&transaction)?);
+        let active = Arc::clone(self.shared.leader.running().get(&transaction)?);
         active
             .inbox
             .send(TaskRequest::Input(TransactionInput::AbortRequested));
@@ -74,7 +74,7 @@ impl Driver {
     }
 
     async fn decide_abort(&self, proposal: Proposal, term: u64) -> Result<Decision, DriverError> {
-        self.shared.running().check_not_handing_over()?;
+        self.shared.leader.running().check_not_handing_over()?;
         let transaction = proposal.transaction;
         let no_votes = PromiseReports::default();
         let outcome = self.shared.decide(proposal, &no_votes, Duration::ZERO).await?;
@@ -111,7 +111,7 @@ impl Driver {
         };
         let mut freshness = Freshness::Applied;
         loop {
-            let term = self.shared.leader_term()?;
+            let term = self.shared.leader.term()?;
             match coordinator::commit(&*self.shared, &request, freshness)? {
                 CommitStep::Answer(decision) => return Ok(decision),
                 CommitStep::ReadBarrier => {

@@ -39,7 +39,7 @@ impl Driver {
         let shared = &self.shared;
         let mut freshness = Freshness::Applied;
         let (binding, starts) = loop {
-            shared.leader_term()?;
+            shared.leader.term()?;
             match bind_key(
                 &**shared,
                 (&key, client.as_ref()),
@@ -55,7 +55,7 @@ impl Driver {
         let admitted = starts
             .then(|| shared.admit(request.members(), request.operation_bytes()))
             .transpose()?;
-        match shared.propose(Command::Bind { key, binding }).await? {
+        match shared.table.propose(Command::Bind { key, binding }).await? {
             CommandResult::Bound(bound) => {
                 let is_ours = bound.transaction == transaction;
                 Ok((bound, admitted.filter(|_| is_ours)))

@@ -25,7 +25,7 @@ impl Driver {
         inquirer: &ParticipantId,
         inquiries: Vec<Inquiry>,
     ) -> Result<Vec<Result<InquiryAnswer, DriverError>>, DriverError> {
-        let term = self.shared.leader_term()?;
+        let term = self.shared.leader.term()?;
         for inquiry in &inquiries {
             self.shared.note_lost_in_doubt(inquirer, inquiry)?;
         }

@@ -74,11 +74,15 @@ async fn read_clocks(shared: &DriverState) -> WallClocks {
 
 async fn advance(shared: &DriverState) -> Result<(), DriverError> {
     let clocks = read_clocks(shared).await;
-    let (known, window, settings) = (shared.horizon()?, shared.window(), shared.replica.settings());
+    let (known, window, settings) = (
+        shared.table.horizon()?,
+        shared.window(),
+        shared.replica.settings(),
+    );
     match shared.time.next_horizon(&clocks, known, (settings, window)) {
         Some(horizon) => {
             let proposed_at = Instant::now();
-            shared.propose(Command::Advance(horizon)).await?;
+            shared.table.propose(Command::Advance(horizon)).await?;
             shared.replica.lag().note_own_commit(proposed_at);
             if settings.is_some_and(|settings| settings.is_unused_restore()) {
                 tracing::warn!(
@@ -113,12 +117,12 @@ async fn drop_expired(
         // An abort expires even while its task delivers it to an unreachable member. The task is stopped before the drop is proposed,
         // because a proposal that times out may still be applied.
         for transaction in &transactions {
-            if let Some(active) = shared.running().get(transaction) {
+            if let Some(active) = shared.leader.running().get(transaction) {
                 active.inbox.send(TaskRequest::Stop);
             }
         }
         let count = transactions.len();
-        let applied = shared.propose(Command::Forget { transactions }).await?;
+        let applied = shared.table.propose(Command::Forget { transactions }).await?;
         crate::metrics::count_forgotten(count);
         Ok(applied)
     };
@@ -127,6 +131,6 @@ async fn drop_expired(
         let page = shared.replica.scan_expired_keys(after, KEYS_PER_COMMAND);
         page.map_err(DriverError::storage)
     };
-    let release = |keys| shared.propose(Command::Release { keys });
+    let release = |keys| shared.table.propose(Command::Release { keys });
     keys.tick(page, release).await
 }

@@ -2,14 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::ops::Deref;
-use std::sync::{Arc, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use tokio::sync::SetOnce;
 use tokio::time::Instant;
 use unanimo_core::{Decision, RequestHash, TransactionId};
 
-use super::DriverState;
-use super::inbox::{Inbox, TaskRequest};
+use super::inbox::Inbox;
 use crate::driver::DriverError;
 use crate::driver::transaction_usage::{InFlightSlot, TransactionUsage};
 
@@ -23,7 +22,7 @@ pub(in crate::driver) struct ActiveTransactions {
 }
 
 impl ActiveTransactions {
-    pub(in crate::driver) fn new(usage: Arc<TransactionUsage>) -> Self {
+    pub(super) fn new(usage: Arc<TransactionUsage>) -> Self {
         Self {
             by_id: BTreeMap::new(),
             usage,
@@ -98,23 +97,4 @@ pub(crate) enum TransactionResult {
     Lost,
     /// The votes call for an abort, but the lost cluster that this one replaces may have committed the transaction.
     PossiblyCommitted,
-}
-
-impl DriverState {
-    pub(in crate::driver) fn running(&self) -> MutexGuard<'_, ActiveTransactions> {
-        // The map is consistent between any two statements, so a panic elsewhere leaves it usable.
-        self.running.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    pub(in crate::driver) fn runs(&self, transaction: TransactionId) -> bool {
-        self.running().contains_key(&transaction)
-    }
-
-    /// Ends the leadership and the task of every transaction. A task that starts later checks the term itself.
-    pub(in crate::driver) fn step_down(&self) {
-        self.ready.send_replace(None);
-        for active in self.running().values() {
-            active.inbox.send(TaskRequest::Stop);
-        }
-    }
 }

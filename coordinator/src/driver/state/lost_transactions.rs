@@ -7,14 +7,12 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::time::Instant;
-use unanimo_core::coordinator::{InquiredRequest, check_decision, may_have_lost};
+use unanimo_core::coordinator::{InquiredRequest, Node, check_decision};
 use unanimo_core::table::Proposal;
 use unanimo_core::{Members, ParticipantId, PromiseReports, RequestHash, TransactionId};
 use unanimo_proto::Inquiry;
 
-use super::DriverState;
 use super::in_doubt::{IN_DOUBT_TTL, PRUNE_INTERVAL};
-use crate::driver::DriverError;
 
 /// Maximum number of requests (R14). Further requests are ignored until entries expire, which happens when members stop inquiring.
 const MAX_REQUESTS: usize = 16_384;
@@ -60,6 +58,31 @@ impl LostRequests {
 }
 
 impl LostTransactions {
+    /// Notes that a member is in doubt. Asks an operator for the decision, once, if the members do not reach one in time.
+    pub(super) fn note_inquiry(&self, inquirer: &ParticipantId, inquiry: &Inquiry) {
+        if let Some(LostRequest {
+            members, in_doubt, ..
+        }) = self.add(inquirer, inquiry)
+        {
+            tracing::error!(
+                transaction = %inquiry.transaction, ?members, ?in_doubt,
+                "the lost cluster may have committed a transaction, and its members have not decided it: start any that are down. If all \
+                 members are up, get the outcome from the initiator or a member that is not in doubt, and run `unanimo resolve`"
+            );
+        }
+    }
+
+    /// Refuses a decision that could contradict the lost cluster's decision.
+    pub(super) fn check_decision<N: Node>(
+        &self,
+        node: &N,
+        proposal: &Proposal,
+        reports: &PromiseReports,
+    ) -> Result<(), N::Error> {
+        let inquired = || self.in_doubt(proposal.transaction, proposal.request_hash);
+        check_decision(node, proposal, reports, inquired).inspect_err(|_| self.add_votes(proposal))
+    }
+
     /// Notes an inquiry. Returns the request only once, when an operator should be asked for the decision.
     fn add(&self, inquirer: &ParticipantId, inquiry: &Inquiry) -> Option<LostRequest> {
         let (mut known, now) = (self.lock(), Instant::now());
@@ -116,41 +139,6 @@ impl LostTransactions {
 
     fn lock(&self) -> MutexGuard<'_, LostRequests> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-impl DriverState {
-    /// Notes that a member is in doubt about a transaction that the lost cluster may have decided.
-    pub(in crate::driver) fn note_lost_in_doubt(
-        &self,
-        inquirer: &ParticipantId,
-        inquiry: &Inquiry,
-    ) -> Result<(), DriverError> {
-        let tx = inquiry.transaction;
-        if !may_have_lost(self, tx)? || self.record(tx)?.is_some() {
-            return Ok(());
-        }
-        if let Some(LostRequest {
-            members, in_doubt, ..
-        }) = self.lost.add(inquirer, inquiry)
-        {
-            tracing::error!(
-                transaction = %tx, ?members, ?in_doubt,
-                "the lost cluster may have committed a transaction, and its members have not decided it: start any that are down. If all \
-                 members are up, get the outcome from the initiator or a member that is not in doubt, and run `unanimo resolve`"
-            );
-        }
-        Ok(())
-    }
-
-    /// Refuses a decision that could contradict the lost cluster's decision.
-    pub(in crate::driver) fn check_decision(
-        &self,
-        proposal: &Proposal,
-        reports: &PromiseReports,
-    ) -> Result<(), DriverError> {
-        let inquired = || self.lost.in_doubt(proposal.transaction, proposal.request_hash);
-        check_decision(self, proposal, reports, inquired).inspect_err(|_| self.lost.add_votes(proposal))
     }
 }
 

@@ -4,6 +4,7 @@ pub(super) mod active_transactions;
 mod cluster_time;
 pub(super) mod in_doubt;
 pub(super) mod inbox;
+mod leader;
 mod lost_transactions;
 pub(super) mod peer_nodes;
 mod proposer;
@@ -12,36 +13,39 @@ mod rules;
 pub(super) mod table;
 mod tasks;
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
+use std::time::Duration;
 
-use tokio::sync::watch;
-use unanimo_core::ClusterId;
+use futures::{FutureExt as _, future};
+use unanimo_core::coordinator::{Freshness, may_have_lost};
+use unanimo_core::table::Proposal;
+use unanimo_core::{ClusterId, ParticipantId, PromiseReports};
+use unanimo_proto::Inquiry;
 use unanimo_proto::transport::{Clock, Connector};
 
+use super::DriverError;
 use super::participant_calls::Participants;
 use super::transaction_usage::TransactionUsage;
 use crate::config::{LiveLimits, RetentionConfig};
 use crate::node::IdSource;
 use crate::raft::Replica;
-use active_transactions::ActiveTransactions;
 use cluster_time::ClusterTime;
+use leader::LeaderState;
 use lost_transactions::LostTransactions;
 use peer_nodes::PeerNodes;
-use proposer::Proposer;
 use recent_decisions::RecentDecisions;
+use table::{ProposalOutcome, ReplicatedTable};
 use tasks::DriverTasks;
 
-/// State shared by all tasks of the driver.
+/// State shared by all tasks of the driver. Each part keeps its own data private.
 pub(super) struct DriverState {
     pub(super) replica: Replica,
-    pub(super) proposer: Proposer,
+    pub(super) table: ReplicatedTable,
     pub(super) participants: Arc<Participants>,
     pub(super) peers: PeerNodes,
     pub(super) ids: Arc<dyn IdSource>,
     pub(super) time: ClusterTime,
-    /// The term in which this node leads and has applied all earlier decisions; none otherwise.
-    ready: watch::Sender<Option<u64>>,
-    running: Mutex<ActiveTransactions>,
+    pub(super) leader: LeaderState,
     pub(super) usage: Arc<TransactionUsage>,
     pub(super) lost: LostTransactions,
     pub(super) recent_decisions: RecentDecisions,
@@ -60,7 +64,7 @@ impl DriverState {
         let tasks = DriverTasks::default();
         let usage = Arc::new(TransactionUsage::new(limits));
         Self {
-            proposer: Proposer::start(replica.clone(), &tasks),
+            table: ReplicatedTable::start(replica.clone(), &tasks),
             participants: Arc::new(Participants::new(
                 cluster.clone(),
                 replica.clone(),
@@ -71,8 +75,7 @@ impl DriverState {
             replica,
             ids,
             time: ClusterTime::new(retention, clock),
-            ready: watch::Sender::new(None),
-            running: Mutex::new(ActiveTransactions::new(Arc::clone(&usage))),
+            leader: LeaderState::new(Arc::clone(&usage)),
             usage,
             lost: LostTransactions::default(),
             recent_decisions: RecentDecisions::new(),
@@ -80,13 +83,39 @@ impl DriverState {
         }
     }
 
-    /// Admits transactions in this term, until [`step_down`](Self::step_down). All earlier decisions must be applied.
-    pub(super) fn become_ready(&self, term: u64) {
-        self.ready.send_replace(Some(term));
+    /// Notes that a member is in doubt about a transaction that the lost cluster may have decided.
+    pub(super) fn note_lost_in_doubt(
+        &self,
+        inquirer: &ParticipantId,
+        inquiry: &Inquiry,
+    ) -> Result<(), DriverError> {
+        let tx = inquiry.transaction;
+        if may_have_lost(self, tx)? && self.table.record(tx)?.is_none() {
+            self.lost.note_inquiry(inquirer, inquiry);
+        }
+        Ok(())
     }
 
-    /// Subscribes to the term in which this node leads and is ready.
-    pub(super) fn readiness(&self) -> watch::Receiver<Option<u64>> {
-        self.ready.subscribe()
+    /// Proposes a decision, which may linger to be batched. Returns the recorded decision, which may be an earlier one (R1), the members
+    /// that have to vote again (R11), or the watermark that has closed the transaction (R7). `reports` has what the members have reported
+    /// with their votes.
+    pub(super) fn decide(
+        &self,
+        proposal: Proposal,
+        reports: &PromiseReports,
+        linger: Duration,
+    ) -> impl Future<Output = Result<ProposalOutcome, DriverError>> + Send + use<> {
+        match self.lost.check_decision(self, &proposal, reports) {
+            Ok(()) => self.table.record_decision(proposal, linger).left_future(),
+            Err(error) => future::err(error).right_future(),
+        }
+    }
+
+    /// Confirms that this node leads, and waits until it has applied all earlier entries.
+    pub(super) async fn confirm_leadership(&self) -> Result<Freshness, DriverError> {
+        self.leader.term()?;
+        // Boxed, because the future of every submit would otherwise reserve memory for the barrier's future.
+        Box::pin(self.table.barrier()).await?;
+        Ok(Freshness::Confirmed)
     }
 }

@@ -32,7 +32,7 @@ const ACKNOWLEDGEMENT_LINGER: Duration = Duration::from_millis(25);
 
 /// A cheap handle on the queue.
 #[derive(Clone)]
-pub(in crate::driver) struct Proposer {
+pub(super) struct Proposer {
     queue: mpsc::Sender<QueuedCommand>,
 }
 
@@ -63,7 +63,7 @@ impl QueuedCommand {
 }
 
 impl Proposer {
-    pub(in crate::driver) fn start(replica: Replica, tasks: &DriverTasks) -> Self {
+    pub(super) fn start(replica: Replica, tasks: &DriverTasks) -> Self {
         let (queue, pending) = mpsc::channel(QUEUE);
         // When this task ends, it drops the queue, and all callers get `Unknown`.
         let batcher = tasks.until_cancelled(run_batcher(replica.clone(), pending));
@@ -72,7 +72,7 @@ impl Proposer {
     }
 
     /// Proposes a command, and returns the result of applying it.
-    pub(in crate::driver) fn propose(
+    pub(super) fn propose(
         &self,
         command: Command,
     ) -> impl Future<Output = Result<CommandResult, ProposeError>> + Send + use<> {
@@ -80,7 +80,7 @@ impl Proposer {
     }
 
     /// Like [`propose`](Self::propose), for a command that may linger to be batched.
-    pub(in crate::driver) fn propose_within(
+    pub(super) fn propose_within(
         &self,
         linger: Duration,
         command: Command,
@@ -89,10 +89,7 @@ impl Proposer {
     }
 
     /// Proposes a command that may linger, and returns when it is applied or lost.
-    pub(in crate::driver) fn propose_lazily(
-        &self,
-        command: Command,
-    ) -> impl Future<Output = ()> + Send + use<> {
+    pub(super) fn propose_lazily(&self, command: Command) -> impl Future<Output = ()> + Send + use<> {
         // If the process stops, the command is lost, and the next leader redelivers the decision.
         self.enqueue(command, ACKNOWLEDGEMENT_LINGER).map(drop)
     }

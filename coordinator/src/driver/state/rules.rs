@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use unanimo_core::access::SerialNumber;
-use unanimo_core::coordinator::{Freshness, Node, Refusal};
+use unanimo_core::coordinator::{Node, Refusal};
 use unanimo_core::table::{
     AuditId, Binding, CommandOutcome, DecisionRecord, Horizon, KeySlot, RegistryEntry, Revocation, Settings,
     View, Witness,
@@ -24,7 +24,7 @@ impl Node for DriverState {
     }
 
     fn is_active(&self, transaction: TransactionId) -> bool {
-        self.runs(transaction)
+        self.leader.runs(transaction)
     }
 
     fn limits(&self) -> Limits {
@@ -37,16 +37,6 @@ impl Node for DriverState {
 
     fn majority_time(&self) -> Option<Timestamp> {
         self.time.majority_time()
-    }
-}
-
-impl DriverState {
-    /// Confirms that this node leads, and waits until it has applied all earlier entries.
-    pub(in crate::driver) async fn confirm_leadership(&self) -> Result<Freshness, DriverError> {
-        self.leader_term()?;
-        // Boxed, because the future of every submit would otherwise reserve memory for the barrier's future.
-        Box::pin(self.barrier()).await?;
-        Ok(Freshness::Confirmed)
     }
 }
 

@@ -1,14 +1,16 @@
-//! Access to the replicated table.
+//! Access to the replicated table: reads from this node's replica, and proposals, which are batched into Raft entries.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::{FutureExt as _, TryFutureExt as _, future};
+use futures::{FutureExt as _, TryFutureExt as _};
 use unanimo_core::table::{Command, CommandResult, DecisionRecord, Horizon, Proposal, RegistryEntry};
-use unanimo_core::{Members, ParticipantId, PromiseReports, TransactionId};
+use unanimo_core::{Members, ParticipantId, TransactionId};
 
-use super::DriverState;
+use super::proposer::Proposer;
+use super::tasks::DriverTasks;
 use crate::driver::DriverError;
+use crate::raft::Replica;
 
 /// The result of a proposed decision.
 pub(in crate::driver) enum ProposalOutcome {
@@ -17,10 +19,18 @@ pub(in crate::driver) enum ProposalOutcome {
     Expired { watermark: TransactionId },
 }
 
-impl DriverState {
-    /// The term in which this node leads and is ready.
-    pub(in crate::driver) fn leader_term(&self) -> Result<u64, DriverError> {
-        (*self.ready.borrow()).ok_or(DriverError::NotLeader)
+pub(in crate::driver) struct ReplicatedTable {
+    replica: Replica,
+    proposer: Proposer,
+}
+
+impl ReplicatedTable {
+    /// Starts the proposer.
+    pub(super) fn start(replica: Replica, tasks: &DriverTasks) -> Self {
+        Self {
+            proposer: Proposer::start(replica.clone(), tasks),
+            replica,
+        }
     }
 
     pub(in crate::driver) fn record(
@@ -54,23 +64,16 @@ impl DriverState {
         self.proposer.propose(command).map_err(DriverError::from)
     }
 
-    /// Proposes a decision, which may linger to be batched. Returns the recorded decision, which may be an earlier one (R1), the members
-    /// that have to vote again (R11), or the watermark that has closed the transaction (R7). `reports` has what the members have reported
-    /// with their votes.
-    pub(in crate::driver) fn decide(
+    /// Proposes a command that may linger, and returns when it is applied or lost.
+    pub(in crate::driver) fn propose_lazily(
         &self,
-        proposal: Proposal,
-        reports: &PromiseReports,
-        linger: Duration,
-    ) -> impl Future<Output = Result<ProposalOutcome, DriverError>> + Send + use<> {
-        match self.check_decision(&proposal, reports) {
-            Ok(()) => self.record_decision(proposal, linger).left_future(),
-            Err(error) => future::err(error).right_future(),
-        }
+        command: Command,
+    ) -> impl Future<Output = ()> + Send + use<> {
+        self.proposer.propose_lazily(command)
     }
 
-    /// Like [`decide`](Self::decide), but skips the check against a lost cluster's decision, because an operator is responsible for the
-    /// proposal.
+    /// Like [`decide`](super::DriverState::decide), but skips the check against a lost cluster's decision, because an operator is
+    /// responsible for the proposal.
     pub(in crate::driver) fn record_decision(
         &self,
         proposal: Proposal,

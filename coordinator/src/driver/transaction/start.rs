@@ -29,7 +29,7 @@ impl DriverState {
         term: u64,
         begin: impl FnOnce(Timestamp) -> (Transaction, Vec<TransactionEffect>),
     ) -> Result<StartResult, DriverError> {
-        let mut active = self.running();
+        let mut active = self.leader.running();
         if let Some(found) = active.get(&new.transaction) {
             return Ok(StartResult::Joined(Arc::clone(found)));
         }
@@ -59,7 +59,7 @@ impl DriverState {
     ) -> Result<Decision, DriverError> {
         match outcome {
             ProposalOutcome::Record(record) => {
-                let (active, decision) = (self.running(), record.decision.clone());
+                let (active, decision) = (self.leader.running(), record.decision.clone());
                 match active.get(&transaction) {
                     // A request has started the transaction while the proposal was in flight. A task that misses the record gets it from
                     // its own proposal.
@@ -82,7 +82,7 @@ impl DriverState {
 
     /// Delivers a recorded decision, unless the transaction is active.
     pub(crate) fn resume(self: &Arc<Self>, transaction: TransactionId, record: DecisionRecord, term: u64) {
-        let active = self.running();
+        let active = self.leader.running();
         if !active.contains_key(&transaction) {
             self.start_delivery(active, transaction, record, term);
         }
@@ -114,6 +114,6 @@ impl DriverState {
         operation_bytes: usize,
     ) -> Result<InFlightSlot, DriverError> {
         let have_overdue_votes = || self.participants.have_overdue_votes(members);
-        self.running().admit(operation_bytes, have_overdue_votes)
+        self.leader.running().admit(operation_bytes, have_overdue_votes)
     }
 }

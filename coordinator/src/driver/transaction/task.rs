@@ -152,7 +152,7 @@ impl TransactionTask {
     /// is no longer the leader.
     pub(super) async fn run(mut self: Box<Self>, effects: Vec<TransactionEffect>) {
         // The leadership may have ended before the transaction became active, and then `step_down` has sent this task no `Stop`.
-        if self.shared.leader_term().ok() != Some(self.term) {
+        if self.shared.leader.term().ok() != Some(self.term) {
             return;
         }
         self.fan_out.begin(&effects);
@@ -291,7 +291,7 @@ impl TransactionTask {
     }
 
     fn record_acknowledged(&mut self, command: Command) {
-        self.recording = Some(Box::pin(self.shared.proposer.propose_lazily(command)));
+        self.recording = Some(Box::pin(self.shared.table.propose_lazily(command)));
     }
 
     fn take_outcomes(&mut self) {
@@ -445,7 +445,7 @@ impl Drop for TransactionTask {
     fn drop(&mut self) {
         // This also runs after a panic, so that no initiator waits for ever and the id can be run again.
         self.release_slot();
-        self.shared.running().remove(self.transaction.id());
+        self.shared.leader.running().remove(self.transaction.id());
         self.answer(TransactionResult::Lost);
     }
 }
