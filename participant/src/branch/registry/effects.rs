@@ -6,8 +6,8 @@ use tokio::time::Instant;
 use unanimo_core::participant::{Watermark, WithheldVote, check_shared_vote, vote_witness};
 use unanimo_core::table::Witness;
 use unanimo_core::{
-    BranchEffect, BranchEffects, BranchInput, JoinAnswer, ParticipantId, Position, Record, Resolution,
-    Timestamp, TransactionId, Violation, Vote,
+    BranchEffect, BranchEffects, BranchInput, JoinAnswer, Operation, ParticipantId, Position, Record,
+    Resolution, Timestamp, TransactionId, Violation, Vote,
 };
 use unanimo_proto::PrepareVote;
 
@@ -66,53 +66,15 @@ impl EffectRunner {
             }
             match effect {
                 BranchEffect::Prepare(operation) => {
-                    let calls = Arc::clone(&self.calls);
-                    if let (Some(shared), Some(request)) = (self.calls.shared(), entry.branch.voting_on()) {
-                        let (shared, request) = (Arc::clone(shared), request.clone());
-                        entry.next_call = Some(operation_call(entry, now, async move {
-                            let promised = calls.prepare_and_promise(&shared, tx, &operation, request);
-                            Some(BranchInput::Resolved(promised.await?))
-                        }));
-                        continue;
-                    }
-                    entry.next_call = Some(operation_call(entry, now, async move {
-                        let resolution = match calls.prepare(tx, &operation).await? {
-                            // Votes in the same call, which saves the branch a step.
-                            Resolution::Yes { redo } => calls.vote(tx, redo).await?,
-                            without_holds => without_holds,
-                        };
-                        Some(BranchInput::Resolved(resolution))
-                    }));
+                    entry.next_call = Some(self.prepare_call(entry, operation, now))
                 }
                 BranchEffect::Join(operation) => {
-                    let calls = Arc::clone(&self.calls);
-                    entry.next_call = Some(operation_call(entry, now, async move {
-                        let resolution = calls.join(tx, &operation).await?;
-                        Some(BranchInput::Resolved(resolution))
-                    }));
+                    entry.next_call = Some(self.join_call(entry, operation, now))
                 }
                 BranchEffect::Extend { redo, operation } => {
-                    let calls = Arc::clone(&self.calls);
-                    entry.next_call = Some(operation_call(entry, now, async move {
-                        let resolution = calls.extend(tx, &redo, &operation).await?;
-                        Some(BranchInput::Resolved(resolution))
-                    }));
+                    entry.next_call = Some(self.extend_call(entry, redo, operation, now))
                 }
-                BranchEffect::RequestVote { redo } => {
-                    let calls = Arc::clone(&self.calls);
-                    if let (Some(shared), Some(request)) = (self.calls.shared(), entry.branch.voting_on()) {
-                        let (shared, request) = (Arc::clone(shared), request.clone());
-                        entry.next_call = Some(Box::pin(async move {
-                            let promised = calls.promise(&shared, tx, redo, request);
-                            Some(BranchInput::Resolved(promised.await?))
-                        }));
-                        continue;
-                    }
-                    entry.next_call = Some(Box::pin(async move {
-                        let resolution = calls.vote(tx, redo).await?;
-                        Some(BranchInput::Resolved(resolution))
-                    }));
-                }
+                BranchEffect::RequestVote { redo } => entry.next_call = Some(self.vote_call(entry, redo)),
                 BranchEffect::AnswerPendingJoin(answer) => {
                     self.count_join(&answer);
                     if let Some(waiter) = entry.joiner.take() {
@@ -124,13 +86,7 @@ impl EffectRunner {
                     requester = requester.answer_join(answer);
                 }
                 BranchEffect::Commit { redo } => entry.next_call = Some(self.commit_call(tx, redo)),
-                BranchEffect::Abort { redo } => {
-                    let calls = Arc::clone(&self.calls);
-                    entry.next_call = Some(Box::pin(async move {
-                        calls.abort(tx, Some(redo)).await?;
-                        Some(BranchInput::Applied)
-                    }));
-                }
+                BranchEffect::Abort { redo } => entry.next_call = Some(self.abort_call(tx, redo)),
                 BranchEffect::Record(_) | BranchEffect::RecordUnforced(_) => {}
                 BranchEffect::Vote(vote) => requester = self.answer_votes(entry, vote, requester),
                 BranchEffect::Answer(vote) => {
@@ -163,6 +119,66 @@ impl EffectRunner {
             entry.call = None;
         }
         Ok(())
+    }
+
+    /// The call that runs the operation of a one-shot transaction, and votes.
+    fn prepare_call(&self, entry: &Entry, operation: Operation, now: Timestamp) -> ResourceCall {
+        let (tx, calls) = (entry.branch.transaction(), Arc::clone(&self.calls));
+        if let (Some(shared), Some(request)) = (self.calls.shared(), entry.branch.voting_on()) {
+            let (shared, request) = (Arc::clone(shared), request.clone());
+            return operation_call(entry, now, async move {
+                let promised = calls.prepare_and_promise(&shared, tx, &operation, request);
+                Some(BranchInput::Resolved(promised.await?))
+            });
+        }
+        operation_call(entry, now, async move {
+            let resolution = match calls.prepare(tx, &operation).await? {
+                // Votes in the same call, which saves the branch a step.
+                Resolution::Yes { redo } => calls.vote(tx, redo).await?,
+                without_holds => without_holds,
+            };
+            Some(BranchInput::Resolved(resolution))
+        })
+    }
+
+    fn join_call(&self, entry: &Entry, operation: Operation, now: Timestamp) -> ResourceCall {
+        let (tx, calls) = (entry.branch.transaction(), Arc::clone(&self.calls));
+        operation_call(entry, now, async move {
+            let resolution = calls.join(tx, &operation).await?;
+            Some(BranchInput::Resolved(resolution))
+        })
+    }
+
+    fn extend_call(&self, entry: &Entry, redo: Bytes, operation: Operation, now: Timestamp) -> ResourceCall {
+        let (tx, calls) = (entry.branch.transaction(), Arc::clone(&self.calls));
+        operation_call(entry, now, async move {
+            let resolution = calls.extend(tx, &redo, &operation).await?;
+            Some(BranchInput::Resolved(resolution))
+        })
+    }
+
+    /// The call that votes on the joined work of an interactive transaction.
+    fn vote_call(&self, entry: &Entry, redo: Bytes) -> ResourceCall {
+        let (tx, calls) = (entry.branch.transaction(), Arc::clone(&self.calls));
+        if let (Some(shared), Some(request)) = (self.calls.shared(), entry.branch.voting_on()) {
+            let (shared, request) = (Arc::clone(shared), request.clone());
+            return Box::pin(async move {
+                let promised = calls.promise(&shared, tx, redo, request);
+                Some(BranchInput::Resolved(promised.await?))
+            });
+        }
+        Box::pin(async move {
+            let resolution = calls.vote(tx, redo).await?;
+            Some(BranchInput::Resolved(resolution))
+        })
+    }
+
+    fn abort_call(&self, transaction: TransactionId, redo: Bytes) -> ResourceCall {
+        let calls = Arc::clone(&self.calls);
+        Box::pin(async move {
+            calls.abort(transaction, Some(redo)).await?;
+            Some(BranchInput::Applied)
+        })
     }
 
     /// The call that commits a branch. If the commit needs a `sync`, the branch gets its next input from the syncer.
