@@ -1,5 +1,6 @@
 //! Runs the branches: gives each input to its state machine, and executes the effects.
 
+mod accounting;
 mod admission;
 mod dispatch;
 mod effects;
@@ -18,21 +19,18 @@ use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 use unanimo_core::participant::{Admission, MAX_AHEAD, ReadOnlyBranches, Watermark};
 use unanimo_core::table::Witness;
-use unanimo_core::{
-    Branch, BranchInput, BranchPhase, Finish, ParticipantId, Resolution, Timestamp, TransactionId,
-};
+use unanimo_core::{Branch, BranchInput, BranchPhase, Finish, Resolution, Timestamp, TransactionId};
 use unanimo_proto::BadContext;
 use unanimo_proto::transport::Clock;
 
+use self::accounting::{BranchAccounting, CountedState};
 use self::admission::AdmissionControl;
 use self::dispatch::Dispatcher;
 use self::effects::EffectRunner;
-use self::in_flight::InFlightLimit;
 use self::shards::Shards;
 use self::watermark::SharedWatermark;
 use super::dependencies::Dependencies;
 use super::entry::{Acknowledgement, Entry, Requester, ResourceCall};
-use super::in_doubt::BranchesInDoubt;
 use super::positions::JournalPositions;
 use crate::StopReason;
 use crate::error::Refusal;
@@ -47,8 +45,7 @@ use crate::storage::Store;
 /// on a durable record are effects of the input that reports it durable.
 pub(crate) struct Branches {
     shards: Shards,
-    in_flight: InFlightLimit,
-    in_doubt: Arc<BranchesInDoubt>,
+    accounting: BranchAccounting,
     stuck: Arc<StuckBranches>,
     read_only: Mutex<ReadOnlyBranches>,
     /// New branches below it are refused (R7).
@@ -62,7 +59,6 @@ pub(crate) struct Branches {
     confirming: Mutex<()>,
     /// Notified when a caller may have begun to wait for a branch.
     waiter_added: Notify,
-    participant: ParticipantId,
     lifecycle: Arc<Lifecycle>,
     counters: Arc<Counters>,
     clock: Arc<dyn Clock>,
@@ -80,8 +76,7 @@ impl Branches {
         } = dependencies;
         Self {
             shards: Shards::new(Arc::clone(lifecycle)),
-            in_flight: InFlightLimit::new(options.in_flight),
-            in_doubt: Arc::clone(&dependencies.in_doubt),
+            accounting: BranchAccounting::new(dependencies),
             stuck: Arc::clone(&dependencies.stuck),
             read_only: Mutex::new(ReadOnlyBranches::new(options.read_only_remembered)),
             watermark: SharedWatermark::new(
@@ -97,7 +92,6 @@ impl Branches {
             positions: JournalPositions::new(dependencies),
             confirming: Mutex::default(),
             waiter_added: Notify::new(),
-            participant: options.name.clone(),
             lifecycle: Arc::clone(lifecycle),
             counters: Arc::clone(counters),
             clock: Arc::clone(clock),
@@ -230,7 +224,10 @@ impl Branches {
                 Admission::Premature => return requester.refuse(Refusal::Premature { max: MAX_AHEAD }),
             }
         }
-        match self.admission.admit(&self.in_flight, entry, &input, &requester) {
+        match self
+            .admission
+            .admit(self.accounting.in_flight(), entry, &input, &requester)
+        {
             Ok(reserved) => self.advance(entry, reserved, input, requester, now),
             Err(refused) => {
                 if matches!(refused, Refusal::Overloaded { .. }) {
@@ -306,9 +303,7 @@ impl Branches {
         requester: Requester,
         now: Timestamp,
     ) {
-        let transaction = entry.branch.transaction();
-        let was_in_flight = reserved || entry.branch.is_in_flight();
-        let (was_in_doubt, was_finished) = (entry.prepared_at(), entry.branch.is_finished());
+        let before = CountedState::of(entry, reserved);
         match &input {
             BranchInput::Resolved(Resolution::Promised(promise)) => {
                 (entry.promised_at, entry.promised_to) = (Some(promise.witness), promise.identity);
@@ -318,19 +313,7 @@ impl Branches {
             _ => {}
         }
         let effects = entry.branch.advance(input, now);
-        self.in_flight.update(was_in_flight, &entry.branch);
-        match (was_in_doubt, entry.prepared_at()) {
-            (None, Some(since)) => self.in_doubt.note_prepared(transaction, since),
-            (Some(since), None) => {
-                self.in_doubt.note_resolved(transaction);
-                let committed = matches!(entry.branch.phase(), BranchPhase::Committing(_));
-                self.counters.record_time_in_doubt(now.since(since), committed);
-            }
-            (Some(_), Some(_)) | (None, None) => {}
-        }
-        if !was_finished {
-            self.count_finish(entry);
-        }
+        self.accounting.note_step(before, entry, now);
         self.arm_deadline_timer(entry, now);
         if let Err(reason) = self.effects.execute(entry, effects, requester, now) {
             // Pending calls get the reason when the lifecycle stops.
@@ -378,26 +361,6 @@ impl Branches {
             joined.extend(entries.map(|(transaction, _)| *transaction));
         }
         joined
-    }
-
-    fn count_finish(&self, entry: &Entry) {
-        let BranchPhase::Finished(finish) = entry.branch.phase() else {
-            return;
-        };
-        let tx = entry.branch.transaction();
-        match finish {
-            Finish::Committed { .. } => {
-                self.counters.committed.increment();
-                tracing::debug!(transaction = %tx, participant = %self.participant, "committed");
-            }
-            Finish::Aborted { reason } => {
-                self.counters.aborted.increment();
-                tracing::debug!(transaction = %tx, participant = %self.participant, %reason, "aborted");
-            }
-            Finish::ReadOnly { .. } => {
-                tracing::debug!(transaction = %tx, participant = %self.participant, "read-only")
-            }
-        }
     }
 
     /// Remembers a read-only vote until some seconds after its deadline, so that a new leader that repeats the Prepare gets the same vote
@@ -478,9 +441,7 @@ impl Branches {
             unreachable!("a recovered promise must be in doubt");
         };
         self.shards.lock(transaction).insert(transaction, Box::new(entry));
-        self.in_flight.add_recovered();
-        self.counters.recovered_in_doubt.increment();
-        self.in_doubt.note_recovered(transaction, since);
+        self.accounting.note_recovered(transaction, since);
     }
 
     /// Replaces or removes the entry of a branch, bypassing its state machine. If `veto` returns a value, the entry stays unchanged and
@@ -500,14 +461,11 @@ impl Branches {
             && let Some(since) = known.prepared_at()
         {
             tracing::debug!(%transaction, %since, "promise outdated; replaced by the state in the shared journal");
-            self.in_doubt.note_resolved(transaction);
-            let unknown = Branch::unknown(transaction);
-            self.in_flight.update(known.branch.is_in_flight(), &unknown);
+            self.accounting.note_outdated(&known.branch);
         }
         if let Some(entry) = with(known) {
             if let Some(since) = entry.prepared_at() {
-                self.in_flight.add_recovered();
-                self.in_doubt.note_prepared(transaction, since);
+                self.accounting.note_adopted(transaction, since);
             }
             shard.insert(transaction, Box::new(entry));
         }
@@ -529,7 +487,7 @@ impl Branches {
             // Both are cancel-safe.
             tokio::select! {
                 biased;
-                () = self.in_flight.drained_to(|| self.stuck.set_aside_count()) => return,
+                () = self.accounting.in_flight().drained_to(|| self.stuck.set_aside_count()) => return,
                 () = set_aside => {}
             }
         }
@@ -542,6 +500,6 @@ impl Branches {
 
     /// Branches that are not finished.
     pub(crate) fn in_flight(&self) -> usize {
-        self.in_flight.count()
+        self.accounting.in_flight().count()
     }
 }
