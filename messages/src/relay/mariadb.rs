@@ -8,30 +8,27 @@
 //! A snapshot may contain a commit but not an earlier one, because transactions may end while the server is collecting the snapshot's list
 //! of open transactions. So before messages are returned, the dirty read also looks for earlier messages of their keys.
 
+mod connection;
+mod gaps;
+mod setup;
+
 use std::collections::{HashMap, HashSet};
 use std::mem::replace;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
-use mysql_async::Conn;
-use mysql_async::prelude::{FromRow, Queryable as _};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
-use unanimo_core::error_chain;
 use unanimo_mariadb::Connector;
 
-use crate::database::with_timeout;
-use crate::drivers::check_usable;
-use crate::message::Message;
-use crate::outbox::tables::{Table, tables};
-use crate::relay::gaps::{Gaps, RowUse};
+use crate::outbox::tables::tables;
 use crate::relay::options::{RelayError, RelayOptions};
 use crate::relay::queues::{OutboxRow, Refusal};
-use crate::relay::refused_messages::RefusedMessage;
 use crate::relay::store::{OutboxDatabase, Page, READ_ONLY, Store};
 use crate::sql::{BoxError, Dialect};
+use connection::list;
+use gaps::{Gaps, RowUse};
 
-/// Timeout of a statement.
-const TIMEOUT: Duration = Duration::from_secs(60);
+pub(crate) use connection::MariaDbOutbox;
 
 /// Interval between a standby relay's attempts to take over.
 const STANDBY_INTERVAL: Duration = Duration::from_secs(1);
@@ -46,11 +43,6 @@ const PAGE_BYTES: u64 = 8 << 20;
 /// Maximum rows of open transactions in one look-up.
 const OPEN_ROWS: usize = 10_000;
 
-/// The table does not exist.
-const NO_TABLE: u16 = 1146;
-/// The user lacks a privilege on the table.
-const DENIED: u16 = 1142;
-
 /// `wait_timeout` makes the server close the connection of a dead relay, so that another one takes over.
 const SETTINGS: &str =
     "set session wait_timeout = 30, tx_isolation = 'read-committed', innodb_lock_wait_timeout = 30";
@@ -63,40 +55,11 @@ const LOCK: &str = "select get_lock(concat('unanimo_outbox/', md5(database())), 
 /// row, because a service may lock any other row for a long time.
 const FLUSH: &str = "insert into unanimo_outbox_turns (slot, turns) values (4096, 1) on duplicate key update turns = turns + 1";
 
-/// Reads whether the relay could miss messages; whether the server is read-only; whether the binary log prevents deletions; and whether a
-/// power failure could undo commits.
-const CHECK: &str = "select @@innodb_autoinc_lock_mode = 2, concat(@@read_only) not in ('0', 'OFF'), \
-                     @@log_bin and @@binlog_format = 'STATEMENT', \
-                     @@innodb_flush_log_at_trx_commit not in (1, 3) or @@log_bin and @@sync_binlog <> 1";
-
-/// Variants of the relay's statements that change no row, to test whether it has the privileges for them.
-const PRIVILEGE_PROBES: [(&str, &str); 4] = [
-    ("unanimo_outbox", "delete from unanimo_outbox where position = 0"),
-    (
-        "unanimo_outbox_turns",
-        "insert into unanimo_outbox_turns (slot, turns) select slot, turns from unanimo_outbox_turns where slot < 0 \
-         on duplicate key update turns = 0",
-    ),
-    (
-        "unanimo_outbox_refused",
-        "insert into unanimo_outbox_refused select * from unanimo_outbox_refused where aggregatetype = '' \
-         on duplicate key update is_released = false",
-    ),
-    (
-        "unanimo_outbox_refused",
-        "delete from unanimo_outbox_refused where aggregatetype = ''",
-    ),
-];
-
 /// Reads whether the server is read-only, whether an operator has released a key, and the position of the next message.
 const CHECK_CHANGES: &str = "select concat(@@read_only) not in ('0', 'OFF'), exists (select 1 from unanimo_outbox_refused where is_released), \
      (select auto_increment from information_schema.tables where table_schema = database() and table_name = 'unanimo_outbox')";
 const DELETE_RELEASED: &str = "delete from unanimo_outbox_refused where is_released";
 const COUNT_STOPPED: &str = "select count(*) from unanimo_outbox_refused";
-
-const STOP: &str = "insert into unanimo_outbox_refused (aggregatetype, aggregateid, position, reason) values (?, ?, ?, ?) \
-                    on duplicate key update position = values(position), reason = values(reason), \
-                    time = current_timestamp(6), is_released = false";
 
 /// The address of an outbox.
 pub(crate) struct MariaDbDatabase {
@@ -119,10 +82,7 @@ impl MariaDbDatabase {
     }
 
     pub(crate) async fn connect(&self) -> Result<MariaDbOutbox, BoxError> {
-        let mut outbox = MariaDbOutbox {
-            connection: self.connector.connect().await?,
-            source: self.source.clone(),
-        };
+        let mut outbox = MariaDbOutbox::new(self.connector.connect().await?, self.source.clone());
         // Resets server settings that would break the relay: `sql_safe_updates` refuses deletes that use a join, and `max_join_size`
         // refuses each read of a backlog, because the cost estimate ignores `limit`.
         outbox
@@ -130,12 +90,6 @@ impl MariaDbDatabase {
             .await?;
         Ok(outbox)
     }
-}
-
-/// A connection to the database of an outbox.
-pub(crate) struct MariaDbOutbox {
-    connection: Conn,
-    source: String,
 }
 
 /// A row in a gap: its position, topic and key.
@@ -156,7 +110,7 @@ impl OutboxDatabase for MariaDbDatabase {
         let mut outbox = self.connect().await?;
         outbox.run(SETTINGS).await?;
         for table in tables(Dialect::MariaDb) {
-            outbox.create(table).await?;
+            setup::create_table(&mut outbox, table).await?;
         }
         let mut is_standby = false;
         while outbox.value::<Option<u32>>(LOCK).await? != Some(1) {
@@ -168,7 +122,7 @@ impl OutboxDatabase for MariaDbDatabase {
             sleep(STANDBY_INTERVAL).await;
         }
         // Checked last, because the server may have become a replica while this relay stood by.
-        outbox.check().await?;
+        setup::check_server(&mut outbox).await?;
         Ok(MariaDbStore {
             outbox,
             gaps: Gaps::default(),
@@ -270,11 +224,7 @@ impl Store for MariaDbStore {
     }
 
     async fn stop(&mut self, refusals: &[Refusal]) -> Result<(), BoxError> {
-        for refusal in refusals {
-            let values = (&refusal.topic, &refusal.key, refusal.position, &refusal.reason);
-            with_timeout(TIMEOUT, self.outbox.connection.exec_drop(STOP, values)).await?;
-        }
-        Ok(())
+        self.outbox.stop(refusals).await
     }
 
     async fn count_stopped(&mut self) -> Result<u64, BoxError> {
@@ -315,176 +265,6 @@ impl MariaDbStore {
     }
 }
 
-impl MariaDbOutbox {
-    /// Creates a table that is missing.
-    async fn create(&mut self, table: &Table) -> Result<(), BoxError> {
-        let name = table.name;
-        let find = format!("select 1 from {name} limit 1");
-        let Err(error) = self.run(&find).await else {
-            return Ok(());
-        };
-        match error.downcast_ref::<mysql_async::Error>() {
-            Some(mysql_async::Error::Server(refusal)) if refusal.code == NO_TABLE => {}
-            _ => return Err(error),
-        }
-        for statement in table.statements {
-            if let Err(error) = self.run(statement).await {
-                let (error, statements) = (error_chain(&*error), table.statements.join(";\n"));
-                return Err(format!(
-                    "cannot create the table {name}: {error}. Run as an administrator:\n{statements};"
-                )
-                .into());
-            }
-        }
-        Ok(())
-    }
-
-    /// Returns an error if, on this server, the relay could miss messages, or would send them repeatedly because it cannot delete them.
-    async fn check(&mut self) -> Result<(), BoxError> {
-        let (may_miss_rows, is_read_only, logs_statements, loses_commits): (bool, bool, bool, bool) =
-            self.value(CHECK).await?;
-        let problems = [
-            (
-                matches!(self.connection.server_version(), (10, ..6, _)),
-                "the server lacks json_table, so the relay cannot delete messages: use MariaDB 10.6 or later",
-            ),
-            (
-                may_miss_rows,
-                "innodb_autoinc_lock_mode is 2, so the relay could miss messages: set it to 1 in the server's configuration, and \
-                 restart the server",
-            ),
-            (
-                is_read_only,
-                "read_only is on: the server is a replica, where no message can be deleted. Connect to the primary",
-            ),
-            (
-                logs_statements,
-                "binlog_format is STATEMENT, so the relay cannot delete messages. Run `set global binlog_format = mixed`, and set it in \
-                 the server's configuration",
-            ),
-        ];
-        if let Some((_, problem)) = problems.into_iter().find(|(exists, _)| *exists) {
-            return Err(problem.into());
-        }
-        if loses_commits {
-            tracing::warn!(
-                "a power failure of the MariaDB server may undo transactions whose messages were sent: set \
-                 innodb_flush_log_at_trx_commit and sync_binlog to 1"
-            );
-        }
-        for (table, probe) in PRIVILEGE_PROBES {
-            self.check_privileges(table, probe).await?;
-        }
-        Ok(())
-    }
-
-    async fn check_privileges(&mut self, table: &str, probe: &str) -> Result<(), BoxError> {
-        let Err(error) = self.run(probe).await else {
-            return Ok(());
-        };
-        match error.downcast_ref::<mysql_async::Error>() {
-            Some(mysql_async::Error::Server(refusal)) if refusal.code == DENIED => {}
-            _ => return Err(error),
-        }
-        let (user, database): (String, String) = self.value("select current_user(), database()").await?;
-        let (name, host) = user.rsplit_once('@').unwrap_or((&user, "%"));
-        Err(format!(
-            "{}. Run as an administrator: grant select, insert, update, delete on `{database}`.{table} to '{name}'@'{host}'",
-            error_chain(&*error)
-        )
-        .into())
-    }
-
-    async fn messages(&mut self, positions: &[i64]) -> Result<Vec<OutboxRow>, BoxError> {
-        if positions.is_empty() {
-            return Ok(Vec::new());
-        }
-        let find = format!(
-            "select position, id, aggregatetype, aggregateid, type, payload, cast(unix_timestamp(time) * 1000000 as unsigned), \
-             trace_parent, transaction from unanimo_outbox where position in ({}) order by position",
-            list(positions)
-        );
-        type Columns = (
-            i64,
-            String,
-            String,
-            String,
-            String,
-            Option<Vec<u8>>,
-            u64,
-            Option<String>,
-            Option<String>,
-        );
-        let found: Vec<Columns> = self.rows(&find).await?;
-        let message = |columns: Columns| {
-            let (position, id, topic, key, kind, payload, microseconds, trace_parent, transaction) = columns;
-            let message = Message {
-                id,
-                source: self.source.clone(),
-                topic,
-                key,
-                kind,
-                time: SystemTime::UNIX_EPOCH + Duration::from_micros(microseconds),
-                trace_parent,
-                transaction,
-                payload: payload.unwrap_or_default().into(),
-                offset: None,
-            };
-            OutboxRow { position, message }
-        };
-        Ok(found.into_iter().map(message).collect())
-    }
-
-    /// The refused messages above a position.
-    pub(crate) async fn refused(&mut self, after: i64, limit: i64) -> Result<Vec<RefusedMessage>, BoxError> {
-        let find = format!(
-            "select position, reason, cast(unix_timestamp(time) * 1000000 as unsigned) from unanimo_outbox_refused \
-             where position > {after} and not is_released order by position limit {limit}"
-        );
-        let found: Vec<(i64, String, u64)> = self.rows(&find).await?;
-        let positions: Vec<i64> = found.iter().map(|(position, ..)| *position).collect();
-        let rows = self.messages(&positions).await?;
-        let refused = |OutboxRow { position, message }| {
-            let (_, reason, since) = found.iter().find(|(other, ..)| *other == position)?;
-            Some(RefusedMessage {
-                number: position,
-                message,
-                reason: reason.clone(),
-                since: SystemTime::UNIX_EPOCH + Duration::from_micros(*since),
-            })
-        };
-        Ok(rows.into_iter().filter_map(refused).collect())
-    }
-
-    /// Runs a statement without parameters, and returns the number of rows that it changed.
-    pub(crate) async fn change(&mut self, statement: &str) -> Result<u64, BoxError> {
-        self.run(statement).await?;
-        Ok(self.connection.affected_rows())
-    }
-
-    async fn run(&mut self, statement: &str) -> Result<(), BoxError> {
-        check_usable(&self.connection)?;
-        with_timeout(TIMEOUT, self.connection.query_drop(statement)).await
-    }
-
-    /// The single value of a query.
-    pub(crate) async fn value<T: FromRow>(&mut self, query: &str) -> Result<T, BoxError> {
-        let value = self.rows(query).await?.into_iter().next();
-        value.ok_or_else(|| "the database returned no row".into())
-    }
-
-    /// Converts the rows itself, because the driver would panic on an unexpected value.
-    pub(crate) async fn rows<T: FromRow>(&mut self, query: &str) -> Result<Vec<T>, BoxError> {
-        check_usable(&self.connection)?;
-        let rows: Vec<mysql_async::Row> = with_timeout(TIMEOUT, self.connection.query(query)).await?;
-        // The driver's error is discarded, because it would reveal the row's payload.
-        let unexpected = |_| "a row has an unexpected type, or text that is not UTF-8".into();
-        rows.into_iter()
-            .map(|row| T::from_row_opt(row).map_err(unexpected))
-            .collect()
-    }
-}
-
 /// Whether a gap has a row that precedes a message of the same key, and that is not in `invisible_rows` yet. Updates that set. Each such
 /// row causes only one reread, because a service that writes to the table without this library may leave the row uncommitted for a long
 /// time.
@@ -504,11 +284,6 @@ fn must_reread(invisible_rows: &mut HashSet<i64>, rows: &[OutboxRow], gap_rows: 
 /// A text as an SQL literal, in hexadecimal digits, so that nothing in it needs escaping.
 fn literal(text: &str) -> String {
     format!("_utf8mb4 x'{}'", hex::encode(text))
-}
-
-fn list(positions: &[i64]) -> String {
-    let positions: Vec<String> = positions.iter().map(i64::to_string).collect();
-    positions.join(", ")
 }
 
 #[cfg(test)]

@@ -1,8 +1,6 @@
 //! The relay: sends the messages of an outbox to a broker.
 
 mod any_publisher;
-#[cfg(feature = "mariadb")]
-mod gaps;
 #[cfg(feature = "postgres")]
 mod log;
 #[cfg(feature = "mariadb")]

@@ -13,7 +13,7 @@ const UNDELETED: usize = 4096;
 
 /// Positions that may still become visible.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Gaps {
+pub(super) struct Gaps {
     /// The highest position that was read. All higher ones are open: they may still become visible.
     after: i64,
     /// The gaps below `after`, in order.
@@ -37,7 +37,7 @@ struct Gap {
 
 /// What a read has done with a row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum RowUse {
+pub(super) enum RowUse {
     /// Its message is sent, and the row deleted.
     Sent,
     /// Its key is stopped, or its topic is unavailable.
@@ -46,24 +46,24 @@ pub(crate) enum RowUse {
 
 impl Gaps {
     /// The SQL condition for open positions.
-    pub(crate) fn condition(&self) -> String {
+    pub(super) fn condition(&self) -> String {
         format!("(position > {}{})", self.after, or_between(&self.gaps))
     }
 
     /// The highest position that was read.
-    pub(crate) fn after(&self) -> i64 {
+    pub(super) fn after(&self) -> i64 {
         self.after
     }
 
     /// The SQL condition for the gaps that begin at this position or later. None if there are none.
-    pub(crate) fn gaps_from(&self, first: i64) -> Option<String> {
+    pub(super) fn gaps_from(&self, first: i64) -> Option<String> {
         let gaps = &self.gaps[self.gaps.partition_point(|gap| gap.first < first)..];
         (!gaps.is_empty()).then(|| format!("(false{})", or_between(gaps)))
     }
 
     /// Marks positions as read. `rows` must be in ascending order. True if there are more gaps now; the caller then calls
     /// [`keep`](Self::keep) and [`merge`](Self::merge).
-    pub(crate) fn close(&mut self, rows: &[(i64, RowUse)]) -> bool {
+    pub(super) fn close(&mut self, rows: &[(i64, RowUse)]) -> bool {
         let before = self.gaps.len();
         for &(position, usage) in rows {
             let is_skipped = usage == RowUse::Skipped;
@@ -114,14 +114,14 @@ impl Gaps {
     }
 
     /// Notes that these rows were deleted.
-    pub(crate) fn record_deleted(&mut self, positions: &[i64]) {
+    pub(super) fn record_deleted(&mut self, positions: &[i64]) {
         for position in positions {
             self.undeleted.remove(position);
         }
     }
 
     /// Drops the gaps within `searched` that have no row. `existing` has the positions of all their rows, including uncommitted ones.
-    pub(crate) fn keep(&mut self, existing: &[i64], searched: RangeInclusive<i64>) {
+    pub(super) fn keep(&mut self, existing: &[i64], searched: RangeInclusive<i64>) {
         for index in (0..self.gaps.len()).rev() {
             let Gap { first, last, .. } = self.gaps[index];
             let next = existing.get(existing.partition_point(|position| *position < first));
@@ -133,7 +133,7 @@ impl Gaps {
     }
 
     /// Merges neighbours if there are too many gaps, unless a skipped or undeleted row lies between them.
-    pub(crate) fn merge(&mut self) {
+    pub(super) fn merge(&mut self) {
         let mut excess = self.gaps.len().saturating_sub(GAPS);
         self.gaps.dedup_by(|next, previous| {
             let mut between = self.undeleted.range(previous.last..next.first);

@@ -1,0 +1,116 @@
+//! Prepares a MariaDB server for a relay: creates missing tables, and checks settings and privileges. A refusal names the remedy.
+
+use unanimo_core::error_chain;
+
+use super::connection::MariaDbOutbox;
+use crate::outbox::tables::Table;
+use crate::sql::BoxError;
+
+/// The table does not exist.
+const NO_TABLE: u16 = 1146;
+/// The user lacks a privilege on the table.
+const DENIED: u16 = 1142;
+
+/// Reads whether the relay could miss messages; whether the server is read-only; whether the binary log prevents deletions; and whether a
+/// power failure could undo commits.
+const CHECK: &str = "select @@innodb_autoinc_lock_mode = 2, concat(@@read_only) not in ('0', 'OFF'), \
+                     @@log_bin and @@binlog_format = 'STATEMENT', \
+                     @@innodb_flush_log_at_trx_commit not in (1, 3) or @@log_bin and @@sync_binlog <> 1";
+
+/// Variants of the relay's statements that change no row, to test whether it has the privileges for them.
+const PRIVILEGE_PROBES: [(&str, &str); 4] = [
+    ("unanimo_outbox", "delete from unanimo_outbox where position = 0"),
+    (
+        "unanimo_outbox_turns",
+        "insert into unanimo_outbox_turns (slot, turns) select slot, turns from unanimo_outbox_turns where slot < 0 \
+         on duplicate key update turns = 0",
+    ),
+    (
+        "unanimo_outbox_refused",
+        "insert into unanimo_outbox_refused select * from unanimo_outbox_refused where aggregatetype = '' \
+         on duplicate key update is_released = false",
+    ),
+    (
+        "unanimo_outbox_refused",
+        "delete from unanimo_outbox_refused where aggregatetype = ''",
+    ),
+];
+
+/// Creates a table that is missing.
+pub(super) async fn create_table(outbox: &mut MariaDbOutbox, table: &Table) -> Result<(), BoxError> {
+    let name = table.name;
+    let find = format!("select 1 from {name} limit 1");
+    let Err(error) = outbox.run(&find).await else {
+        return Ok(());
+    };
+    match error.downcast_ref::<mysql_async::Error>() {
+        Some(mysql_async::Error::Server(refusal)) if refusal.code == NO_TABLE => {}
+        _ => return Err(error),
+    }
+    for statement in table.statements {
+        if let Err(error) = outbox.run(statement).await {
+            let (error, statements) = (error_chain(&*error), table.statements.join(";\n"));
+            return Err(format!(
+                "cannot create the table {name}: {error}. Run as an administrator:\n{statements};"
+            )
+            .into());
+        }
+    }
+    Ok(())
+}
+
+/// Returns an error if, on this server, the relay could miss messages, or would send them repeatedly because it cannot delete them.
+pub(super) async fn check_server(outbox: &mut MariaDbOutbox) -> Result<(), BoxError> {
+    let (may_miss_rows, is_read_only, logs_statements, loses_commits): (bool, bool, bool, bool) =
+        outbox.value(CHECK).await?;
+    let problems = [
+        (
+            matches!(outbox.server_version(), (10, ..6, _)),
+            "the server lacks json_table, so the relay cannot delete messages: use MariaDB 10.6 or later",
+        ),
+        (
+            may_miss_rows,
+            "innodb_autoinc_lock_mode is 2, so the relay could miss messages: set it to 1 in the server's configuration, and \
+             restart the server",
+        ),
+        (
+            is_read_only,
+            "read_only is on: the server is a replica, where no message can be deleted. Connect to the primary",
+        ),
+        (
+            logs_statements,
+            "binlog_format is STATEMENT, so the relay cannot delete messages. Run `set global binlog_format = mixed`, and set it in \
+             the server's configuration",
+        ),
+    ];
+    if let Some((_, problem)) = problems.into_iter().find(|(exists, _)| *exists) {
+        return Err(problem.into());
+    }
+    if loses_commits {
+        tracing::warn!(
+            "a power failure of the MariaDB server may undo transactions whose messages were sent: set \
+             innodb_flush_log_at_trx_commit and sync_binlog to 1"
+        );
+    }
+    for (table, probe) in PRIVILEGE_PROBES {
+        check_privileges(outbox, table, probe).await?;
+    }
+    Ok(())
+}
+
+async fn check_privileges(outbox: &mut MariaDbOutbox, table: &str, probe: &str) -> Result<(), BoxError> {
+    let Err(error) = outbox.run(probe).await else {
+        return Ok(());
+    };
+    match error.downcast_ref::<mysql_async::Error>() {
+        Some(mysql_async::Error::Server(refusal)) if refusal.code == DENIED => {}
+        _ => return Err(error),
+    }
+    let (user, database): (String, String) = outbox.value("select current_user(), database()").await?;
+    let (name, host) = user.rsplit_once('@').unwrap_or((&user, "%"));
+    Err(format!(
+        "{}. Run as an administrator: grant select, insert, update, delete on `{database}`.{table} to '{name}'@'{host}'",
+        error_chain(&*error)
+    )
+    .into())
+}
