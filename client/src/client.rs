@@ -10,26 +10,24 @@ use unanimo_core::mutants::{self, Mutant};
 use unanimo_core::registration::RegistrationReply;
 use unanimo_core::table::ClusterIdentity;
 use unanimo_core::{
-    AbortReason, Address, CallEnd, ClusterId, Decision, EarlierCall, IdempotencyKey, Limits, Members,
-    Operation, ParticipantId, Position, TransactionId,
+    AbortReason, Address, CallEnd, ClusterId, Decision, EarlierCall, IdempotencyKey, Members, Operation,
+    ParticipantId, Position, TransactionId,
 };
 use unanimo_proto::identity::{Caller, IdentityHeader};
-use unanimo_proto::transport::{
-    Connector, Credentials, PlainText, TcpConnector, TlsConnector, TooLarge, check_size,
-};
+use unanimo_proto::transport::{Connector, Credentials, PlainText, TcpConnector, TlsConnector, check_size};
 use unanimo_proto::v1;
 use unanimo_proto::{
     ErrorReason, Inquiry, InquiryAnswer, Outcome, RegisterMessage, RegistrationReceipt,
-    SingleAddressRegistration, add_version, members_to_wire, operation_branches, transaction_from_wire,
-    whole_milliseconds,
+    SingleAddressRegistration, add_version, members_to_wire, transaction_from_wire, whole_milliseconds,
 };
 use unanimo_trace::{Span, SpanKind};
 
 use crate::attempts::Attempts;
-use crate::new_ids::{NEW_IDS, new_id, wrong_clock};
+use crate::checks::{check_cluster, check_reply, check_request, malformed, too_large};
+use crate::new_ids::{NEW_IDS, new_id};
 use crate::node::{Connection, NodeClient};
 use crate::nodes::Nodes;
-use crate::retry_failure::{RetryFailure, with_commit_caveat};
+use crate::retry_failure::with_commit_caveat;
 use crate::warnings::Warnings;
 use crate::{CallError, ClientError, ClientOptions, CommitError, SubmitError};
 
@@ -228,10 +226,10 @@ impl Client {
             self.note_granted(reply.voting_timeout_ms);
             // With a key, the reply may name a different transaction: the earlier one to which the key is bound.
             let answered = if keyed {
-                self.check_cluster(&reply.cluster)?;
+                check_cluster(self.cluster(), &reply.cluster)?;
                 transaction_from_wire(&reply.transaction).map_err(malformed)?
             } else {
-                self.check_reply(transaction, &reply.cluster, &reply.transaction)?;
+                check_reply(self.cluster(), transaction, &reply.cluster, &reply.transaction)?;
                 transaction
             };
             let Outcome(decision) = Outcome::try_from(reply.outcome).map_err(malformed)?;
@@ -244,35 +242,7 @@ impl Client {
         {
             return Ok((transaction, Decision::Abort(AbortReason::Requested)));
         }
-        answered.map_err(|failure| {
-            let end = failure.call_end(earlier);
-            match failure.of_transaction(earlier) {
-                RetryFailure::Refused { message, .. } if end == CallEnd::Expired => {
-                    SubmitError::Expired { transaction, message }
-                }
-                // Only a new id reaches this arm, so the local clock is wrong. For any other id this refusal maps to `Expired` or
-                // `Unknown`.
-                RetryFailure::Refused {
-                    reason: reason @ (ErrorReason::Expired | ErrorReason::Premature),
-                    message,
-                    ..
-                } => SubmitError::Refused {
-                    reason,
-                    message: with_commit_caveat(earlier, wrong_clock(&message)),
-                },
-                RetryFailure::Refused { reason, message, .. } => SubmitError::Refused {
-                    reason,
-                    message: with_commit_caveat(earlier, message),
-                },
-                RetryFailure::NoAnswer {
-                    waited, last_error, ..
-                } => SubmitError::Unknown {
-                    transaction,
-                    waited,
-                    last_error,
-                },
-            }
-        })
+        answered.map_err(|failure| failure.into_submit_error(transaction, earlier))
     }
 
     /// A new id from a coordinator, for an interactive transaction.
@@ -282,7 +252,7 @@ impl Client {
         };
         let call = async |mut node: NodeClient, request| {
             let reply: v1::BeginReply = node.begin(request).await?.into_inner();
-            self.check_cluster(&reply.cluster)?;
+            check_cluster(self.cluster(), &reply.cluster)?;
             transaction_from_wire(&reply.transaction).map_err(malformed)
         };
         Ok(self.attempts.retry_unary(timeout, request, call).await?)
@@ -319,36 +289,20 @@ impl Client {
             participants: members_to_wire(participants),
             voting_timeout_ms: self.voting_timeout_ms(),
         };
-        let refused = |reason, message| CommitError::Refused {
-            reason,
-            message: with_commit_caveat(earlier, message),
-        };
-        check_size(&request).map_err(|error| refused(ErrorReason::Malformed, error.to_string()))?;
+        check_size(&request).map_err(|error| CommitError::Refused {
+            reason: ErrorReason::Malformed,
+            message: with_commit_caveat(earlier, error.to_string()),
+        })?;
         let call = async |connection: Arc<Connection>, until| {
             let reply = connection.commit(&request, until).await?;
             self.note_granted(reply.voting_timeout_ms);
-            self.check_reply(transaction, &reply.cluster, &reply.transaction)?;
+            check_reply(self.cluster(), transaction, &reply.cluster, &reply.transaction)?;
             let Outcome(decision) = Outcome::try_from(reply.outcome).map_err(malformed)?;
             Ok(decision)
         };
         let span = begin_span(COMMIT, Some(transaction));
         let answered = span.scope(self.attempts.retry(timeout, call)).await;
-        answered.map_err(|failure| match failure.of_transaction(earlier) {
-            RetryFailure::Refused {
-                reason: ErrorReason::Expired,
-                message,
-                ..
-            } => CommitError::Expired { transaction, message },
-            RetryFailure::Refused { reason, message, .. } => refused(reason, message),
-            RetryFailure::NoAnswer {
-                waited, last_error, ..
-            } => CommitError::Unknown {
-                transaction,
-                participants: participants.clone(),
-                waited,
-                last_error,
-            },
-        })
+        answered.map_err(|failure| failure.into_commit_error(transaction, participants, earlier))
     }
 
     /// Aborts a transaction unless it is decided, and returns its decision, which is also sent to these participants.
@@ -370,7 +324,7 @@ impl Client {
         check_size(&request).map_err(too_large)?;
         let call = async |mut node: NodeClient, request| {
             let reply: v1::AbortTransactionReply = node.abort(request).await?.into_inner();
-            self.check_reply(transaction, &reply.cluster, &reply.transaction)?;
+            check_reply(self.cluster(), transaction, &reply.cluster, &reply.transaction)?;
             let Outcome(decision) = Outcome::try_from(reply.outcome).map_err(malformed)?;
             Ok(decision)
         };
@@ -394,7 +348,7 @@ impl Client {
         let call = async |mut node: NodeClient, request| {
             use v1::get_outcome_reply::Known;
             let reply: v1::GetOutcomeReply = node.get_outcome(request).await?.into_inner();
-            self.check_reply(transaction, &reply.cluster, &reply.transaction)?;
+            check_reply(self.cluster(), transaction, &reply.cluster, &reply.transaction)?;
             match reply.known {
                 Some(Known::Outcome(outcome)) => {
                     Ok(Some(Outcome::try_from(Some(outcome)).map_err(malformed)?.0))
@@ -424,7 +378,7 @@ impl Client {
         check_size(&request).map_err(too_large)?;
         let call = async |mut node: NodeClient, request| {
             let reply: v1::InquireReply = node.inquire(request).await?.into_inner();
-            self.check_cluster(&reply.cluster)?;
+            check_cluster(self.cluster(), &reply.cluster)?;
             let answers: Result<Vec<_>, _> = reply.answers.into_iter().map(TryInto::try_into).collect();
             answers.map_err(malformed)
         };
@@ -455,7 +409,7 @@ impl Client {
         let call = async |mut node: NodeClient, mut request: Request<v1::RegisterRequest>| {
             add_version(request.metadata_mut());
             let reply: v1::RegisterReply = node.register(request).await?.into_inner();
-            self.check_cluster(&reply.cluster)?;
+            check_cluster(self.cluster(), &reply.cluster)?;
             let identity = match reply.identity.as_str() {
                 "" => None,
                 identity => Some(identity.parse::<ClusterIdentity>().map_err(malformed)?),
@@ -507,27 +461,6 @@ impl Client {
                 .log_voting_limit(&self.options.cluster, asked_ms, granted_ms);
         }
     }
-
-    fn check_cluster(&self, claimed: &str) -> Result<(), Status> {
-        if claimed == self.options.cluster.as_str() {
-            return Ok(());
-        }
-        Err(Status::internal(format!(
-            "the reply is from cluster {claimed:?} instead of {}",
-            self.options.cluster
-        )))
-    }
-
-    fn check_reply(&self, asked: TransactionId, cluster: &str, transaction: &str) -> Result<(), Status> {
-        self.check_cluster(cluster)?;
-        let replied = transaction_from_wire(transaction).map_err(malformed)?;
-        if replied == asked {
-            return Ok(());
-        }
-        Err(Status::internal(format!(
-            "the reply is about transaction {replied} instead of {asked}"
-        )))
-    }
 }
 
 fn begin_span(name: &'static str, transaction: Option<TransactionId>) -> Span {
@@ -535,32 +468,5 @@ fn begin_span(name: &'static str, transaction: Option<TransactionId>) -> Span {
     match &transaction {
         Some(transaction) => caller.child(name, SpanKind::Client, &[("transaction", transaction)]),
         None => caller.child(name, SpanKind::Client, &[]),
-    }
-}
-
-/// A malformed reply leaves the outcome unknown.
-fn malformed(error: impl std::fmt::Display) -> Status {
-    Status::internal(format!("malformed reply: {error}"))
-}
-
-/// Refuses a request that is too large to send, with the error that a coordinator would return.
-fn check_request(request: &v1::SubmitRequest) -> Result<(), String> {
-    let Err(too_large) = check_size(request) else {
-        return Ok(());
-    };
-    // Every request within the highest configurable limits fits into a message. This request does not, so validating it against those
-    // limits names the part that is too large.
-    let branches = operation_branches(request.branches.clone());
-    let checked = branches.map(|branches| unanimo_core::Request::new(branches, Limits::default()));
-    Err(match checked {
-        Ok(Err(error)) => format!("{error}; {too_large}"),
-        Ok(Ok(_)) | Err(_) => too_large.to_string(),
-    })
-}
-
-fn too_large(error: TooLarge) -> CallError {
-    CallError::Refused {
-        reason: ErrorReason::Malformed,
-        message: error.to_string(),
     }
 }

@@ -46,6 +46,7 @@
 //! as an order number, can use that as an idempotency key: [`Client::submit_with_key`].
 
 mod attempts;
+mod checks;
 mod client;
 mod error;
 mod interactive;

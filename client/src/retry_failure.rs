@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
-use unanimo_core::{CallEnd, EarlierCall, LastRefusal};
+use unanimo_core::{CallEnd, EarlierCall, LastRefusal, Members, TransactionId};
 use unanimo_proto::ErrorReason;
 
-use crate::CallError;
+use crate::new_ids::wrong_clock;
+use crate::{CallError, CommitError, SubmitError};
 
 /// Why the retry loop ended without an answer.
 pub(crate) enum RetryFailure {
@@ -28,11 +29,68 @@ pub(crate) enum RetryFailure {
 }
 
 impl RetryFailure {
+    pub(crate) fn into_submit_error(self, transaction: TransactionId, earlier: EarlierCall) -> SubmitError {
+        let end = self.call_end(earlier);
+        match self.of_transaction(earlier) {
+            Self::Refused { message, .. } if end == CallEnd::Expired => {
+                SubmitError::Expired { transaction, message }
+            }
+            // Only a new id reaches this arm, so the local clock is wrong. For any other id this refusal maps to `Expired` or
+            // `Unknown`.
+            Self::Refused {
+                reason: reason @ (ErrorReason::Expired | ErrorReason::Premature),
+                message,
+                ..
+            } => SubmitError::Refused {
+                reason,
+                message: with_commit_caveat(earlier, wrong_clock(&message)),
+            },
+            Self::Refused { reason, message, .. } => SubmitError::Refused {
+                reason,
+                message: with_commit_caveat(earlier, message),
+            },
+            Self::NoAnswer {
+                waited, last_error, ..
+            } => SubmitError::Unknown {
+                transaction,
+                waited,
+                last_error,
+            },
+        }
+    }
+
+    pub(crate) fn into_commit_error(
+        self,
+        transaction: TransactionId,
+        participants: &Members,
+        earlier: EarlierCall,
+    ) -> CommitError {
+        match self.of_transaction(earlier) {
+            Self::Refused {
+                reason: ErrorReason::Expired,
+                message,
+                ..
+            } => CommitError::Expired { transaction, message },
+            Self::Refused { reason, message, .. } => CommitError::Refused {
+                reason,
+                message: with_commit_caveat(earlier, message),
+            },
+            Self::NoAnswer {
+                waited, last_error, ..
+            } => CommitError::Unknown {
+                transaction,
+                participants: participants.clone(),
+                waited,
+                last_error,
+            },
+        }
+    }
+
     /// Reclassifies the failure of a call that may lead to a commit. A refusal proves nothing about earlier attempts, so it becomes
     /// `NoAnswer` if one of them may have started the transaction. The exception is `EXPIRED`, after which nothing more happens under the
     /// id. If no attempt has started anything, `NoAnswer` becomes `Refused`, but only for a first call: an earlier call may have committed,
     /// which leaves the outcome unknown.
-    pub(crate) fn of_transaction(self, earlier: EarlierCall) -> Self {
+    fn of_transaction(self, earlier: EarlierCall) -> Self {
         match (self.call_end(earlier), self) {
             (
                 CallEnd::Unknown,
