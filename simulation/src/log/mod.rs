@@ -4,6 +4,7 @@
 //! that they lead, replicas lag, and a crash loses unsynced entries. After every step the invariants check that the model keeps Raft's
 //! guarantees; see [`invariants::cluster::log`](crate::invariants).
 
+mod coverage;
 mod election;
 mod replication;
 

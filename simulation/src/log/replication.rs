@@ -2,9 +2,10 @@
 
 use std::rc::Rc;
 
-use unanimo_core::table::{Command, CommandResult, View as _};
+use unanimo_core::table::{Command, View as _};
 
 use super::LogResult;
+use super::coverage::{count_applied, count_forgotten};
 use crate::counters::Sometimes;
 use crate::event::Event;
 use crate::log_message::{Append, Entry, LogMessage, Snapshot};
@@ -471,7 +472,12 @@ impl World {
             let term = self.coordinators[node_index].replica.term;
             let last = commits.last_key_value().map_or(0, |(last, _)| *last);
             commits.insert(term.max(last), (index, entry.term));
-            self.count_applied(&entry, applied.as_ref(), before.first().map(|(_, record)| record));
+            count_applied(
+                &mut self.observer,
+                &entry,
+                applied.as_ref(),
+                before.first().map(|(_, record)| record),
+            );
             for (transaction, record) in &before {
                 if !self.coordinators[node_index]
                     .replica
@@ -479,7 +485,7 @@ impl World {
                     .records()
                     .contains_key(transaction)
                 {
-                    self.count_forgotten(record);
+                    count_forgotten(&mut self.observer, record);
                     self.observer.record_event(&Event::Forgotten {
                         transaction: *transaction,
                         record,
@@ -501,51 +507,5 @@ impl World {
     fn is_on_quorum(&self, index: u64, entry: &Rc<Entry>) -> bool {
         let has = |node: &&Coordinator| node.replica.has_on_disk(index, entry);
         self.coordinators.iter().filter(has).count() > self.coordinators.len() / 2
-    }
-
-    fn count_forgotten(&mut self, record: &unanimo_core::table::DecisionRecord) {
-        self.observer.sometimes(if record.decision.is_commit() {
-            Sometimes::CommitForgotten
-        } else {
-            Sometimes::AbortForgotten
-        });
-    }
-
-    fn count_applied(
-        &mut self,
-        entry: &Entry,
-        applied: Option<&CommandResult>,
-        before: Option<&unanimo_core::table::DecisionRecord>,
-    ) {
-        match (&entry.command, applied) {
-            (Some(Command::Decide(proposal)), Some(CommandResult::Decided(record))) => match before {
-                None => {
-                    self.observer.sometimes(if record.decision.is_commit() {
-                        Sometimes::Committed
-                    } else {
-                        Sometimes::Aborted
-                    });
-                    if record.request_hash == unanimo_core::RequestHash::NONE {
-                        self.observer.sometimes(Sometimes::AbortRecordedWithoutMembers);
-                    }
-                    if record.decision.is_commit() && record.unacknowledged.is_empty() {
-                        self.observer.sometimes(Sometimes::OnlyRead);
-                    }
-                }
-                Some(_) => {
-                    // Both proposals come from the same leader, because a new leader applies all earlier decisions before it starts
-                    // transactions.
-                    self.observer.sometimes(Sometimes::SecondDecisionFoundTheFirst);
-                    if proposal.decision.is_commit() && !record.decision.is_commit() {
-                        self.observer.sometimes(Sometimes::CommitLostItsRace);
-                    }
-                }
-            },
-            (Some(Command::Decide(_)), Some(CommandResult::Superseded { .. })) => {
-                self.observer.sometimes(Sometimes::VotesSuperseded);
-            }
-            (Some(Command::Release { .. }), _) => self.observer.sometimes(Sometimes::KeyReleased),
-            _ => {}
-        }
     }
 }
