@@ -99,33 +99,7 @@ impl fmt::Display for Line<'_> {
                     names,
                 };
                 write!(f, "{node} @{index} {mark}{command} of c{}", entry.by + 1)?;
-                match applied {
-                    Some(CommandResult::Decided(record)) => {
-                        write!(
-                            f,
-                            ": table holds {} {}",
-                            request_name(names, entry, record),
-                            record.decision
-                        )
-                    }
-                    Some(CommandResult::Superseded { .. }) => f.write_str(": superseded"),
-                    Some(CommandResult::Expired { .. }) => f.write_str(": expired"),
-                    Some(CommandResult::Bound(binding)) => write!(f, ": {}", t(&binding.transaction)),
-                    Some(CommandResult::Outdated { .. }) => f.write_str(": outdated"),
-                    Some(CommandResult::TooManyRevoked { .. }) => f.write_str(": list full"),
-                    Some(
-                        CommandResult::Registered
-                        | CommandResult::Acknowledged
-                        | CommandResult::Advanced
-                        | CommandResult::Forgotten
-                        | CommandResult::Released
-                        | CommandResult::Configured(_)
-                        | CommandResult::Unregistered
-                        | CommandResult::Audited
-                        | CommandResult::Revoked,
-                    )
-                    | None => Ok(()),
-                }
+                write_result(f, names, entry, *applied)
             }
             Event::Forgotten { transaction, record } => {
                 write!(f, "table forgets {} {}", t(transaction), record.decision)
@@ -230,6 +204,42 @@ impl fmt::Display for Line<'_> {
                 ..
             } => write!(f, "{initiator} {} concludes: {conclusion:?}", t(transaction)),
         }
+    }
+}
+
+/// Appends the result of an applied entry, if the entry's line does not imply it.
+fn write_result(
+    f: &mut fmt::Formatter<'_>,
+    names: &Names,
+    entry: &Entry,
+    applied: Option<&CommandResult>,
+) -> fmt::Result {
+    match applied {
+        Some(CommandResult::Decided(record)) => {
+            write!(
+                f,
+                ": table holds {} {}",
+                request_name(names, entry, record),
+                record.decision
+            )
+        }
+        Some(CommandResult::Superseded { .. }) => f.write_str(": superseded"),
+        Some(CommandResult::Expired { .. }) => f.write_str(": expired"),
+        Some(CommandResult::Bound(binding)) => write!(f, ": t{}", names.number(binding.transaction)),
+        Some(CommandResult::Outdated { .. }) => f.write_str(": outdated"),
+        Some(CommandResult::TooManyRevoked { .. }) => f.write_str(": list full"),
+        Some(
+            CommandResult::Registered
+            | CommandResult::Acknowledged
+            | CommandResult::Advanced
+            | CommandResult::Forgotten
+            | CommandResult::Released
+            | CommandResult::Configured(_)
+            | CommandResult::Unregistered
+            | CommandResult::Audited
+            | CommandResult::Revoked,
+        )
+        | None => Ok(()),
     }
 }
 

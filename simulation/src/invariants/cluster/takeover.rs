@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use unanimo_core::table::{Command, CommandResult};
+use unanimo_core::table::{Command, CommandResult, DecisionRecord, Witness};
 use unanimo_core::{
     AbortReason, BranchInput, Decision, Members, RequestHash, TransactionId, TransactionPhase, Vote,
 };
@@ -13,6 +13,7 @@ use unanimo_core::{
 use super::missing_votes::MissingVotes;
 use crate::event::Event;
 use crate::invariants::{History, Invariant, Verdict};
+use crate::log_message::Entry;
 use crate::message::{CoordinatorRequest, Message, Reply};
 use crate::node::{Node, participant_index};
 use crate::schedule::Time;
@@ -97,19 +98,7 @@ impl Invariant for Takeover {
                         reply: Reply::Voted(_, witness),
                         ..
                     },
-            } => {
-                let counts = witness.is_none_or(|witness| {
-                    self.missing_votes
-                        .accepts_generation(*at, *to, witness.generation)
-                });
-                if let Some(run) = self.runs.get_mut(&(*to, *transaction))
-                    && run.collects
-                    && run.request_hash == *request_hash
-                    && counts
-                {
-                    run.ignored.insert(*at);
-                }
-            }
+            } => self.record_vote_arrival((*to, *transaction), *request_hash, *at, *witness),
             Event::VoteReached {
                 node,
                 at,
@@ -125,17 +114,7 @@ impl Invariant for Takeover {
                 transaction,
                 voting,
                 attempt,
-            } => {
-                let key = (*node, *transaction);
-                if let Some(run) = self.runs.get(&key) {
-                    let late = ExpiredDeadline {
-                        request_hash: run.request_hash,
-                        voting_timeout_elapsed: now >= run.since + voting,
-                        excused: run.excused(key, now, *attempt, &self.missing_votes),
-                    };
-                    self.late.entry(key).or_default().push(late);
-                }
-            }
+            } => self.record_deadline((*node, *transaction), *voting, *attempt, now),
             Event::Delivered {
                 message:
                     Message::Call {
@@ -152,33 +131,7 @@ impl Invariant for Takeover {
                 applied: Some(CommandResult::Decided(record)),
                 before: None,
                 ..
-            } => {
-                let Some(Command::Decide(proposal)) = &entry.command else {
-                    return Ok(());
-                };
-                let id = proposal.transaction;
-                let caused = match &record.decision {
-                    Decision::Commit => true,
-                    Decision::Abort(AbortReason::VotedNo { participant, .. }) => {
-                        let at = participant_index(participant) as u8;
-                        self.voted_no.contains(&(at, id, record.request_hash))
-                    }
-                    Decision::Abort(AbortReason::DeadlinePassed { missing }) => {
-                        let key = (Node::Coordinator(entry.by), id);
-                        let late = self.late.get(&key).into_iter().flatten();
-                        let ours = |late: &&ExpiredDeadline| late.request_hash == record.request_hash;
-                        late.filter(ours).any(|late| late.justifies_abort(missing))
-                    }
-                    Decision::Abort(AbortReason::Requested) => self.asked.contains(&id),
-                    Decision::Abort(AbortReason::Presumed) => false,
-                };
-                if !caused {
-                    return Err(format!(
-                        "abort recorded without a valid cause: {}",
-                        record.decision
-                    ));
-                }
-            }
+            } => self.check_cause(entry, record)?,
             _ => {}
         }
         Ok(())
@@ -206,6 +159,67 @@ impl Takeover {
             ignored: BTreeSet::new(),
         };
         self.runs.insert(key, run);
+    }
+
+    fn record_vote_arrival(
+        &mut self,
+        key: (Node, TransactionId),
+        request_hash: RequestHash,
+        at: u8,
+        witness: Option<Witness>,
+    ) {
+        let counts = witness.is_none_or(|witness| {
+            self.missing_votes
+                .accepts_generation(at, key.0, witness.generation)
+        });
+        if let Some(run) = self.runs.get_mut(&key)
+            && run.collects
+            && run.request_hash == request_hash
+            && counts
+        {
+            run.ignored.insert(at);
+        }
+    }
+
+    fn record_deadline(&mut self, key: (Node, TransactionId), voting: Time, attempt: Time, now: Time) {
+        if let Some(run) = self.runs.get(&key) {
+            let late = ExpiredDeadline {
+                request_hash: run.request_hash,
+                voting_timeout_elapsed: now >= run.since + voting,
+                excused: run.excused(key, now, attempt, &self.missing_votes),
+            };
+            self.late.entry(key).or_default().push(late);
+        }
+    }
+
+    /// Fails if the entry records an abort that has no cause.
+    fn check_cause(&self, entry: &Entry, record: &DecisionRecord) -> Verdict {
+        let Some(Command::Decide(proposal)) = &entry.command else {
+            return Ok(());
+        };
+        let id = proposal.transaction;
+        let caused = match &record.decision {
+            Decision::Commit => true,
+            Decision::Abort(AbortReason::VotedNo { participant, .. }) => {
+                let at = participant_index(participant) as u8;
+                self.voted_no.contains(&(at, id, record.request_hash))
+            }
+            Decision::Abort(AbortReason::DeadlinePassed { missing }) => {
+                let key = (Node::Coordinator(entry.by), id);
+                let late = self.late.get(&key).into_iter().flatten();
+                let ours = |late: &&ExpiredDeadline| late.request_hash == record.request_hash;
+                late.filter(ours).any(|late| late.justifies_abort(missing))
+            }
+            Decision::Abort(AbortReason::Requested) => self.asked.contains(&id),
+            Decision::Abort(AbortReason::Presumed) => false,
+        };
+        if !caused {
+            return Err(format!(
+                "abort recorded without a valid cause: {}",
+                record.decision
+            ));
+        }
+        Ok(())
     }
 }
 
