@@ -3,6 +3,7 @@
 mod command_line;
 mod line;
 mod message_line;
+mod names;
 
 use unanimo_core::table::{Command, CommandResult, DecisionRecord};
 use unanimo_core::{
@@ -13,11 +14,11 @@ use crate::idempotency_key::Key;
 use crate::journal::CrashResult;
 use crate::log_message::{Entry, LogMessage};
 use crate::message::{Message, Reply};
-use crate::names::Names;
 use crate::node::Node;
 use crate::schedule::{Fate, FaultKind, Time};
 
 use line::Line;
+pub(crate) use names::Names;
 
 /// The result of an initiator's call.
 #[derive(Clone, Debug, PartialEq, Eq)]

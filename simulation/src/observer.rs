@@ -5,9 +5,8 @@ use std::fmt::{self, Write as _};
 use unanimo_core::TransactionId;
 
 use crate::counters::{Counters, FaultCounter, Sometimes};
-use crate::event::Event;
+use crate::event::{Event, Names};
 use crate::invariants::{History, Invariants};
-use crate::names::Names;
 use crate::node::Node;
 use crate::schedule::Time;
 

@@ -5,7 +5,7 @@ use std::fmt;
 use unanimo_core::TransactionId;
 use unanimo_core::table::Command;
 
-use crate::names::Names;
+use super::names::Names;
 
 /// Formats the command of an entry.
 pub(super) struct CommandLine<'a> {

@@ -8,8 +8,8 @@ use unanimo_core::{Record, RequestHash, TransactionId};
 use super::Event;
 use super::command_line::CommandLine;
 use super::message_line::MessageLine;
+use super::names::Names;
 use crate::log_message::Entry;
-use crate::names::Names;
 use crate::node::Node;
 
 /// Formats an event.

@@ -7,9 +7,9 @@ use unanimo_core::table::Witness;
 use unanimo_core::{BranchInput, Operation, RequestHash, TransactionId};
 
 use super::command_line::CommandLine;
+use super::names::Names;
 use crate::log_message::LogMessage;
 use crate::message::{CoordinatorReply, CoordinatorRequest, InquiryAnswer, Message, Reply};
-use crate::names::Names;
 
 pub(super) struct MessageLine<'a> {
     pub(super) message: &'a Message,

@@ -10,9 +10,9 @@ use clap::Args;
 use super::mutants;
 use super::set::{Report, simulate};
 use super::shrink::Shrinker;
-use crate::run::{TranscriptFormat, run};
+use crate::runner::run::{TranscriptFormat, run};
+use crate::runner::script;
 use crate::schedule::{Schedule, draw};
-use crate::script;
 
 /// Runs the protocol in simulated time with injected faults, and checks the rules after every step.
 #[derive(Clone, Debug, Args)]

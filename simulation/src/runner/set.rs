@@ -10,7 +10,7 @@ use serde_json::json;
 
 use crate::counters::{Counters, FaultCounter, Sometimes};
 use crate::observer::BrokenInvariant;
-use crate::run::{Outcome, TranscriptFormat, run};
+use crate::runner::run::{Outcome, TranscriptFormat, run};
 use crate::schedule::draw;
 
 /// Minimum number of runs for which a counter at zero is an error.

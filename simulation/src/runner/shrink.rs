@@ -10,7 +10,7 @@ use std::rc::Rc;
 
 use crate::node::Node;
 use crate::observer::BrokenInvariant;
-use crate::run::{Outcome, TranscriptFormat, run};
+use crate::runner::run::{Outcome, TranscriptFormat, run};
 use crate::schedule::{Fates, FaultKind, Knobs, Schedule};
 
 /// Maximum number of runs. The result is small enough to read by then.

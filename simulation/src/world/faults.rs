@@ -190,7 +190,7 @@ mod tests {
 
     use super::*;
     use crate::observer::Transcript;
-    use crate::script;
+    use crate::runner::script;
 
     fn faults_of(script: &str) -> BTreeMap<&'static str, u64> {
         let schedule = script::read(script).unwrap();

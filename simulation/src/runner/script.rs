@@ -4,7 +4,7 @@ use std::fmt;
 use std::rc::Rc;
 
 use crate::observer::BrokenInvariant;
-use crate::run::{TranscriptFormat, run};
+use crate::runner::run::{TranscriptFormat, run};
 use crate::schedule::Schedule;
 
 /// A malformed script.
