@@ -11,10 +11,11 @@ use unanimo_proto::certificate::RoleTable;
 use super::environment::{key_of, override_file, variable_for};
 use super::file::File;
 use super::findings::Findings;
-use super::roles::role_table;
+use super::sections::roles::role_table;
+use super::sections::tls;
 use super::settings::{self, Setting};
 use super::sources::{ReplacedSetting, Source};
-use super::{Config, ConfigError, LimitsConfig, RaftConfig, RetentionConfig, TlsConfig, tls};
+use super::{Config, ConfigError, LimitsConfig, RaftConfig, RetentionConfig, TlsConfig};
 use crate::process::LogFormat;
 use crate::raft::NodeId;
 

@@ -9,9 +9,10 @@ use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
 use super::findings::Findings;
-use super::roles::RoleEntry;
+use super::sections::roles::RoleEntry;
+use super::sections::tls;
 use super::sources::{Source, Sources, line};
-use super::{LimitsConfig, RaftConfig, RetentionConfig, tls};
+use super::{LimitsConfig, RaftConfig, RetentionConfig};
 use crate::process::LogFormat;
 
 /// The keys of the file. Keys without a default are optional here, because environment variables may set them.

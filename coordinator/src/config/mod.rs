@@ -8,15 +8,11 @@ mod draft;
 mod environment;
 mod file;
 mod findings;
-mod limits;
 mod live_limits;
 mod node_certificate;
-mod raft;
-mod retention;
-mod roles;
+mod sections;
 mod settings;
 mod sources;
-mod tls;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -29,16 +25,16 @@ use unanimo_proto::certificate::RoleTable;
 use crate::process::LogFormat;
 use crate::raft::NodeId;
 pub(crate) use draft::{Draft, settings_without_file};
-pub use limits::LimitsConfig;
 pub(crate) use live_limits::LiveLimits;
 pub(crate) use node_certificate::{
     NodeCertificateError, connections, credentials_of_node, other_certificate, unusable_certificate,
 };
-pub use raft::RaftConfig;
-pub use retention::RetentionConfig;
-pub(crate) use retention::check_window;
+pub use sections::limits::LimitsConfig;
+pub use sections::raft::RaftConfig;
+pub use sections::retention::RetentionConfig;
+pub(crate) use sections::retention::check_window;
+pub use sections::tls::TlsConfig;
 pub(crate) use settings::describe_settings;
-pub use tls::TlsConfig;
 
 /// The configuration of one coordinator node: a TOML file, and environment variables for some of its keys. See
 /// `coordinator/config/node1.toml` for a sample with every key explained.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::findings::Findings;
+use crate::config::findings::Findings;
 
 /// How long decisions are remembered (R7).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
@@ -33,7 +33,7 @@ impl RetentionConfig {
         Duration::from_secs(self.window_seconds)
     }
 
-    pub(super) fn check(&self, findings: &mut Findings) {
+    pub(in crate::config) fn check(&self, findings: &mut Findings) {
         findings.check("retention.window_seconds", check_window(self.window_seconds));
         if !(1..=86_400_000).contains(&self.future_tolerance_ms) {
             let problem = format!(

@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use unanimo_core::Limits;
 
-use super::findings::Findings;
+use crate::config::findings::Findings;
 
 /// Limits on the load of this node (R14). They can be changed without a restart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
@@ -80,7 +80,7 @@ impl LimitsConfig {
         Duration::from_millis(requested.min(self.longest_voting_timeout_ms))
     }
 
-    pub(super) fn check(&self, findings: &mut Findings) {
+    pub(in crate::config) fn check(&self, findings: &mut Findings) {
         let at_least_one = [
             ("limits.in_flight", self.in_flight),
             ("limits.completing", self.completing),

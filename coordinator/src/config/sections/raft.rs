@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use unanimo_journal::Options as JournalOptions;
 
-use super::findings::Findings;
+use crate::config::findings::Findings;
 
 /// Raft's timing and log. A silent leader is replaced after about 1.5 to 2 times `election_max_ms`. If the leader's process dies but its
 /// machine stays up, the followers see its connections close and start an election without waiting for a timeout.
@@ -48,7 +48,7 @@ impl RaftConfig {
         options
     }
 
-    pub(super) fn check(&self, findings: &mut Findings) {
+    pub(in crate::config) fn check(&self, findings: &mut Findings) {
         if self.heartbeat_ms == 0 || self.heartbeat_ms.saturating_mul(2) >= self.election_min_ms {
             let problem = format!(
                 "{} is not allowed; use 1 to {}, less than half of raft.election_min_ms",

@@ -5,12 +5,12 @@ use unanimo_core::access::{AllowedMembers, Role, RoleKind};
 use unanimo_core::{ClientId, ClusterId, ParticipantId};
 use unanimo_proto::certificate::{Holder, RoleTable};
 
-use super::findings::Findings;
+use crate::config::findings::Findings;
 
 /// The role of the certificates that another authority issues to one holder.
 #[derive(Default, Deserialize, Serialize)]
 #[serde(default, deny_unknown_fields)]
-pub(super) struct RoleEntry {
+pub(in crate::config) struct RoleEntry {
     uri: Option<String>,
     subject: Option<String>,
     role: Option<String>,
@@ -19,7 +19,7 @@ pub(super) struct RoleEntry {
 }
 
 /// The table of the valid entries. None if the cluster's name is missing or invalid.
-pub(super) fn role_table(
+pub(in crate::config) fn role_table(
     cluster: Option<&ClusterId>,
     entries: Vec<RoleEntry>,
     findings: &mut Findings,

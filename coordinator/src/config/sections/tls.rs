@@ -23,7 +23,7 @@ pub enum TlsConfig {
 /// The key `tls`.
 #[derive(Clone, Copy, Deserialize, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub(super) enum TlsMode {
+pub(in crate::config) enum TlsMode {
     Offered,
     Required,
 }
@@ -37,11 +37,14 @@ impl TlsConfig {
         }
     }
 
-    pub(super) fn accepts_plain_text(&self) -> bool {
+    pub(in crate::config) fn accepts_plain_text(&self) -> bool {
         self.plain_text() == PlainText::Allowed
     }
 
-    pub(super) fn new(certificates: Option<PathBuf>, setting: Option<TlsMode>) -> Result<Self, String> {
+    pub(in crate::config) fn new(
+        certificates: Option<PathBuf>,
+        setting: Option<TlsMode>,
+    ) -> Result<Self, String> {
         match (certificates, setting) {
             (None, None) => Ok(Self::Off),
             (None, Some(_)) => Err("TLS needs a certificate; name its folder (key certificates)".to_owned()),
