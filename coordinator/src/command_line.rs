@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::builder::NonEmptyStringValueParser;
-use clap::{Parser, Subcommand};
+use clap::{Args, Parser, Subcommand};
 use unanimo_coordinator::{
     ANY_NODE, CertCommand, ConfigCommand, MessagesCommand, RecoveryCommand, VERSION_AND_COMMIT, duration,
 };
@@ -69,35 +69,7 @@ pub(crate) enum Command {
     },
     /// List the transactions that have not ended, the oldest first. The exit code is 3 if the list may be incomplete: the limit was
     /// reached, the listing timed out, or there is no leader.
-    Transactions {
-        /// Any node, as host:port.
-        #[arg(long, default_value = ANY_NODE)]
-        node: String,
-        /// Only those that have waited for two seconds or longer.
-        #[arg(long, conflicts_with = "older_than")]
-        stuck: bool,
-        /// Only those that this participant has not finished.
-        #[arg(long, value_name = "NAME", value_parser = clap::builder::NonEmptyStringValueParser::new())]
-        participant: Option<String>,
-        /// Only those that have waited this long.
-        #[arg(long, value_name = "TIME", value_parser = duration(Duration::ZERO..=MAX_AGE))]
-        older_than: Option<Duration>,
-        /// List all decided transactions that are not forgotten, including ended ones. With --participant, only those that have this
-        /// participant as a member.
-        #[arg(long, conflicts_with_all = ["stuck", "older_than"])]
-        decided: bool,
-        /// Only those that were decided within this time, such as 36h.
-        // clap waives `requires` if the required option conflicts with one that is present.
-        #[arg(long, requires = "decided", conflicts_with_all = ["stuck", "older_than"])]
-        #[arg(value_name = "TIME", value_parser = duration(Duration::ZERO..=MAX_AGE))]
-        since: Option<Duration>,
-        /// Maximum number of transactions.
-        #[arg(long, value_name = "N", default_value_t = 1000)]
-        limit: usize,
-        /// Print a JSON object for each transaction.
-        #[arg(long)]
-        json: bool,
-    },
+    Transactions(TransactionsArguments),
     /// Show what a transaction waits for, and the remedy.
     Why {
         /// The transaction.
@@ -261,4 +233,35 @@ pub(crate) enum Upgrade {
         #[arg(long, default_value = ANY_NODE)]
         node: String,
     },
+}
+
+#[derive(Args)]
+pub(crate) struct TransactionsArguments {
+    /// Any node, as host:port.
+    #[arg(long, default_value = ANY_NODE)]
+    pub(crate) node: String,
+    /// Only those that have waited for two seconds or longer.
+    #[arg(long, conflicts_with = "older_than")]
+    pub(crate) stuck: bool,
+    /// Only those that this participant has not finished.
+    #[arg(long, value_name = "NAME", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    pub(crate) participant: Option<String>,
+    /// Only those that have waited this long.
+    #[arg(long, value_name = "TIME", value_parser = duration(Duration::ZERO..=MAX_AGE))]
+    pub(crate) older_than: Option<Duration>,
+    /// List all decided transactions that are not forgotten, including ended ones. With --participant, only those that have this
+    /// participant as a member.
+    #[arg(long, conflicts_with_all = ["stuck", "older_than"])]
+    pub(crate) decided: bool,
+    /// Only those that were decided within this time, such as 36h.
+    // clap waives `requires` if the required option conflicts with one that is present.
+    #[arg(long, requires = "decided", conflicts_with_all = ["stuck", "older_than"])]
+    #[arg(value_name = "TIME", value_parser = duration(Duration::ZERO..=MAX_AGE))]
+    pub(crate) since: Option<Duration>,
+    /// Maximum number of transactions.
+    #[arg(long, value_name = "N", default_value_t = 1000)]
+    pub(crate) limit: usize,
+    /// Print a JSON object for each transaction.
+    #[arg(long)]
+    pub(crate) json: bool,
 }

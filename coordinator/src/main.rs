@@ -17,7 +17,7 @@ use unanimo_coordinator::{
 use unanimo_core::{error_chain, printable};
 use unanimo_proto::transport::{Connector, TcpConnector, descriptor_limit, raise_descriptor_limit};
 
-use command_line::{Arguments, Cert, Command, Upgrade};
+use command_line::{Arguments, Cert, Command, TransactionsArguments, Upgrade};
 
 /// Transactions make many small, short-lived allocations, which take half the time with this allocator.
 #[cfg(feature = "mimalloc")]
@@ -39,6 +39,25 @@ struct Identity {
 }
 
 impl Identity {
+    /// Refuses `--certificates` and `--roles` for a command that would ignore them.
+    fn check_accepted_by(&self, command: &Command) -> Result<(), &'static str> {
+        let has_certificates = self.certificates.is_some();
+        match command {
+            Command::Serve { .. } if has_certificates => Err(
+                "serve does not accept --certificates: set a node's certificate in its configuration file (key certificates)",
+            ),
+            Command::Config { .. } | Command::Messages(_) if has_certificates || self.roles.is_some() => Err(
+                "this command does not accept --certificates or --roles, because it calls no coordinator: see its --help",
+            ),
+            Command::Cert {
+                command: Cert::Make(_),
+            } if has_certificates => Err(
+                "this command does not accept --certificates, because it calls no coordinator: name the folder of the authority with --folder",
+            ),
+            _ => Ok(()),
+        }
+    }
+
     fn operator(&self, node: &str) -> Result<Operator, Box<dyn std::error::Error>> {
         Ok(Operator::over(&*self.connector()?, node)?)
     }
@@ -109,40 +128,10 @@ async fn execute(
     if !matches!(command, Command::Serve { .. }) {
         log_to(log.clone(), LogFormat::Text, LOG_FILTER);
     }
+    identity.check_accepted_by(&command)?;
     match command {
-        Command::Serve { config: file } => {
-            if identity.certificates.is_some() {
-                return Err(
-                    "serve does not accept --certificates: set a node's certificate in its configuration file (key certificates)".into(),
-                );
-            }
-            let config = Config::load(&file)?;
-            log_to(log, config.log_format, LOG_FILTER);
-            // Called again to log its warning, because the first call ran before the log subscriber was installed.
-            unanimo_coordinator::mutants::plant_selected()?;
-            tracing::info!(version = VERSION, commit = COMMIT, config = %file.display(), "unanimo starts");
-            let _spans = SpanExport::start();
-            if let Err(error) = raise_descriptor_limit() {
-                tracing::warn!(%error, limit = descriptor_limit(), "cannot raise the limit of file descriptors");
-            }
-            run_from(file, config, until_terminated()?).await?;
-        }
-        Command::Config { .. } | Command::Messages(_)
-            if identity.certificates.is_some() || identity.roles.is_some() =>
-        {
-            return Err(
-                "this command does not accept --certificates or --roles, because it calls no coordinator: see its --help".into(),
-            );
-        }
+        Command::Serve { config } => serve(config, log).await?,
         Command::Config { command } => print(&command.run()?)?,
-        Command::Cert {
-            command: Cert::Make(_),
-        } if identity.certificates.is_some() => {
-            return Err(
-                "this command does not accept --certificates, because it calls no coordinator: name the folder of the authority with --folder"
-                    .into(),
-            );
-        }
         Command::Cert {
             command: Cert::Make(command),
         } => print(&command.run()?)?,
@@ -169,33 +158,7 @@ async fn execute(
             print(&format!("{} shows the cluster until Ctrl-C\n", page.url()))?;
             page.serve(ended).await;
         }
-        Command::Transactions {
-            node,
-            stuck,
-            participant,
-            older_than,
-            decided,
-            since,
-            limit,
-            json,
-        } => {
-            let cluster = identity.cluster(node)?;
-            let list = if decided {
-                cluster.decided_transactions(participant, since, limit).await?
-            } else {
-                let query = TransactionQuery {
-                    participant,
-                    older_than: match stuck {
-                        true => TransactionQuery::STUCK,
-                        false => older_than.unwrap_or_default(),
-                    },
-                    limit,
-                };
-                cluster.transactions(&query).await?
-            };
-            print(&if json { list.json() } else { list.text() })?;
-            return Ok(list.exit_code().into());
-        }
+        Command::Transactions(arguments) => return list_transactions(&identity, arguments).await,
         Command::Why { id, node, json } => {
             let explanation = identity.cluster(node)?.why(id).await?;
             print(&if json {
@@ -249,6 +212,53 @@ async fn execute(
         Command::Messages(command) => return Err(command.run().into()),
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Runs a node until it is terminated.
+async fn serve(file: PathBuf, log: LogLines) -> Result<(), Box<dyn std::error::Error>> {
+    let config = Config::load(&file)?;
+    log_to(log, config.log_format, LOG_FILTER);
+    // Called again to log its warning, because the first call ran before the log subscriber was installed.
+    unanimo_coordinator::mutants::plant_selected()?;
+    tracing::info!(version = VERSION, commit = COMMIT, config = %file.display(), "unanimo starts");
+    let _spans = SpanExport::start();
+    if let Err(error) = raise_descriptor_limit() {
+        tracing::warn!(%error, limit = descriptor_limit(), "cannot raise the limit of file descriptors");
+    }
+    run_from(file, config, until_terminated()?).await?;
+    Ok(())
+}
+
+async fn list_transactions(
+    identity: &Identity,
+    arguments: TransactionsArguments,
+) -> Result<ExitCode, Box<dyn std::error::Error>> {
+    let TransactionsArguments {
+        node,
+        stuck,
+        participant,
+        older_than,
+        decided,
+        since,
+        limit,
+        json,
+    } = arguments;
+    let cluster = identity.cluster(node)?;
+    let list = if decided {
+        cluster.decided_transactions(participant, since, limit).await?
+    } else {
+        let query = TransactionQuery {
+            participant,
+            older_than: match stuck {
+                true => TransactionQuery::STUCK,
+                false => older_than.unwrap_or_default(),
+            },
+            limit,
+        };
+        cluster.transactions(&query).await?
+    };
+    print(&if json { list.json() } else { list.text() })?;
+    Ok(list.exit_code().into())
 }
 
 /// Prints a result with escapes for control characters, so that text from services cannot control the terminal. Ignores a broken pipe,
