@@ -191,18 +191,9 @@ async fn run_and_audit(
     } = Callers::new(cluster, options.tls_change)?;
     let databases = cluster.databases().clone();
 
-    progress.show_step("waiting for a leader and the banks' registration");
-    let ready = async || match observer.is_ready().await {
-        true => Ok(()),
-        false => Err("the coordinators have no leader, or a bank is not registered".to_owned()),
-    };
-    cluster.wait_until_ready(START_TIMEOUT, ready).await?;
+    wait_for_start(cluster, &observer, progress).await?;
     load_accounts(&observer, &databases).await?;
-    let roles = cluster.addresses().roles();
-    let targets: Vec<String> = roles.filter_map(|role| cluster.metrics_of(role)).collect();
-    let watch = options.alerts.as_deref();
-    let watch = watch.map(|rules| AlertMonitor::start(rules, &options.folder, &targets));
-    let watch = watch.transpose().map_err(Problem::Alerts)?;
+    let watch = watch_alerts(cluster, &options)?;
 
     progress.show_step("");
     let extent = match &options.work {
@@ -218,27 +209,19 @@ async fn run_and_audit(
             None => Vec::new(),
         }
     };
-    let (observing, progressing) = (observer.clone(), progress.clone());
-    let faults = async {
-        match (options.tls_change, cluster.certificates().cloned()) {
-            (Some(change), Some(certificates)) => {
-                let under_load = ChangeUnderLoad {
-                    cluster,
-                    certificates,
-                    observer: observing,
-                    application: application.clone(),
-                    credentials,
-                    progress: progressing,
-                    injected: InjectedFaults::default(),
-                };
-                Ok(under_load.execute(change).await?)
-            }
-            _ => {
-                let faults = Faults::new(cluster, observing, options.schedule, progressing, extent);
-                Ok::<_, Problem>(faults.inject().await?)
-            }
-        }
+    let callers = Callers {
+        observer: observer.clone(),
+        application: application.clone(),
+        credentials,
     };
+    let faults = inject_faults(
+        cluster,
+        callers,
+        options.tls_change,
+        options.schedule,
+        extent,
+        progress.clone(),
+    );
     let alerts = async {
         match &watch {
             Some(watch) => watch
@@ -256,14 +239,7 @@ async fn run_and_audit(
         alerts
     )?;
 
-    progress.show_step("waiting for open transactions to finish");
-    let quiescent = async || {
-        observer
-            .check_quiescent()
-            .await
-            .inspect_err(|what| progress.show_step(what))
-    };
-    cluster.wait_until_ready(QUIESCENCE_TIMEOUT, quiescent).await?;
+    wait_for_quiescence(cluster, &observer, progress).await?;
     let end = SystemClock.now();
     let left_prepared = left_prepared(&databases, progress).await?;
     progress.show_step("audit");
@@ -294,6 +270,74 @@ async fn run_and_audit(
         audit: audit(&evidence),
         databases: databases.len(),
     }))
+}
+
+async fn wait_for_start(
+    cluster: &mut Cluster,
+    observer: &Observer,
+    progress: &Progress,
+) -> Result<(), Problem> {
+    progress.show_step("waiting for a leader and the banks' registration");
+    let ready = async || match observer.is_ready().await {
+        true => Ok(()),
+        false => Err("the coordinators have no leader, or a bank is not registered".to_owned()),
+    };
+    cluster.wait_until_ready(START_TIMEOUT, ready).await?;
+    Ok(())
+}
+
+/// Starts to evaluate the alert rules, if the run has any.
+fn watch_alerts(cluster: &Cluster, options: &Options) -> Result<Option<AlertMonitor>, Problem> {
+    let roles = cluster.addresses().roles();
+    let targets: Vec<String> = roles.filter_map(|role| cluster.metrics_of(role)).collect();
+    let watch = options.alerts.as_deref();
+    let watch = watch.map(|rules| AlertMonitor::start(rules, &options.folder, &targets));
+    watch.transpose().map_err(Problem::Alerts)
+}
+
+/// Executes the TLS change, or else the schedule of faults.
+async fn inject_faults(
+    cluster: &mut Cluster,
+    callers: Callers,
+    tls_change: Option<TlsChange>,
+    schedule: Schedule,
+    extent: Extent,
+    progress: Progress,
+) -> Result<InjectedFaults, Problem> {
+    match (tls_change, cluster.certificates().cloned()) {
+        (Some(change), Some(certificates)) => {
+            let under_load = ChangeUnderLoad {
+                cluster,
+                certificates,
+                observer: callers.observer,
+                application: callers.application,
+                credentials: callers.credentials,
+                progress,
+                injected: InjectedFaults::default(),
+            };
+            Ok(under_load.execute(change).await?)
+        }
+        _ => {
+            let faults = Faults::new(cluster, callers.observer, schedule, progress, extent);
+            Ok(faults.inject().await?)
+        }
+    }
+}
+
+async fn wait_for_quiescence(
+    cluster: &mut Cluster,
+    observer: &Observer,
+    progress: &Progress,
+) -> Result<(), Problem> {
+    progress.show_step("waiting for open transactions to finish");
+    let quiescent = async || {
+        observer
+            .check_quiescent()
+            .await
+            .inspect_err(|what| progress.show_step(what))
+    };
+    cluster.wait_until_ready(QUIESCENCE_TIMEOUT, quiescent).await?;
+    Ok(())
 }
 
 /// The clients that call the coordinators and banks, and their credentials.
