@@ -1,30 +1,29 @@
 //! The `jepsen-style-tests` command: see the README beside this crate.
 
+mod common_arguments;
+
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use clap::{Args, Parser, Subcommand, ValueEnum};
+use clap::{Args, Parser, Subcommand};
 use jepsen_style_tests::checker::Verdict;
-use jepsen_style_tests::cluster::{CLUSTER, Layout, Product};
-use jepsen_style_tests::nemesis::Fault;
-use jepsen_style_tests::random::Seed;
+use jepsen_style_tests::cluster::CLUSTER;
 use jepsen_style_tests::report::{StoredRun, Summary};
-use jepsen_style_tests::run::{Plan, run};
+use jepsen_style_tests::run::run;
 use jepsen_style_tests::simulated_mutants::{self, SimulatedMutants};
 use jepsen_style_tests::store::StoreConfig;
-use jepsen_style_tests::{full_stack, messages, nemesis, store, workload};
+use jepsen_style_tests::{full_stack, messages, store, workload};
 use unanimo_coordinator::{LOG_FILTER, LogFormat, LogOutput, log_to};
 use unanimo_core::error_chain;
 use unanimo_simulation::SimulateArguments;
 
+use common_arguments::CommonArguments;
+
 /// The allocator of the `unanimo` binary. It makes the simulator 10% faster.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
-
-/// Participants of each run.
-const PARTICIPANTS: u64 = 3;
 
 type AnyError = Box<dyn std::error::Error>;
 
@@ -142,37 +141,6 @@ struct Simulation {
     program: Option<PathBuf>,
     #[command(flatten)]
     protocol: SimulateArguments,
-}
-
-/// Options of every run.
-#[derive(Debug, Args)]
-struct CommonArguments {
-    /// The faults, separated by commas. `none` for none; `all` for a random selection of as many faults as fit into the run. An
-    /// unsupported fault is reported, and fails the run.
-    #[arg(long, default_value = "all", value_delimiter = ',')]
-    nemesis: Vec<String>,
-    /// Duration of a run.
-    #[arg(long, default_value_t = 60)]
-    seconds: u64,
-    /// Coordinator nodes.
-    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..=5))]
-    nodes: u64,
-    /// Database servers for p1, p2 and so on, separated by commas. The remaining participants keep their cells in their data folders.
-    #[arg(long, value_enum, value_delimiter = ',')]
-    databases: Vec<Product>,
-    /// Connect everything in plain text, not with TLS.
-    #[arg(long)]
-    plain_text: bool,
-    /// The size of the participants' journal segments. A starting participant reads and rewrites up to two segments, so small segments
-    /// shorten restarts.
-    #[arg(long, value_name = "MIB", value_parser = clap::value_parser!(u16).range(8..=64))]
-    segment_mib: Option<u16>,
-    /// Print the result as one line of JSON.
-    #[arg(long)]
-    json: bool,
-    /// The folder for all files.
-    #[arg(long)]
-    folder: Option<PathBuf>,
 }
 
 #[derive(Debug, Args)]
@@ -320,18 +288,6 @@ fn list() -> Result<ExitCode, AnyError> {
     Ok(ExitCode::SUCCESS)
 }
 
-fn check_fault_names(faults: &[Box<dyn Fault>], asked: &[String]) -> Result<(), AnyError> {
-    for name in asked.iter().filter(|name| *name != "all" && *name != "none") {
-        if !faults.iter().any(|fault| fault.name() == name) {
-            let error = format!(
-                "fault {name:?} is unknown or does not apply to this run; `list` shows all faults, and `database-…` need --databases"
-            );
-            return Err(error.into());
-        }
-    }
-    Ok(())
-}
-
 async fn test_mutants(arguments: MutantsArguments) -> Result<ExitCode, AnyError> {
     use jepsen_style_tests::mutants::{Campaign, chosen};
     if !cfg!(feature = "mutants") {
@@ -425,98 +381,5 @@ fn exit_code(verdict: Option<Verdict>) -> ExitCode {
     match verdict {
         Some(Verdict::Valid) => ExitCode::SUCCESS,
         Some(Verdict::Unknown | Verdict::Invalid) | None => ExitCode::FAILURE,
-    }
-}
-
-impl CommonArguments {
-    fn folder(&self) -> Result<PathBuf, AnyError> {
-        Ok(match &self.folder {
-            Some(folder) => folder.clone(),
-            None => tempfile::Builder::new().prefix("jepsen-").tempdir()?.keep(),
-        })
-    }
-
-    fn plan(&self, workload: &str, seed: u64, folder: PathBuf) -> Result<Plan, AnyError> {
-        let all = workload::all();
-        let workloads = all.len();
-        let mut numbered = all.into_iter().enumerate();
-        let (index, workload) = numbered
-            .find(|(_, known)| known.name() == workload)
-            .ok_or_else(|| format!("unknown workload {workload:?}"))?;
-        let seeded = Seed(seed);
-        if self.databases.len() as u64 > PARTICIPANTS {
-            return Err(format!("there are only {PARTICIPANTS} participants for --databases").into());
-        }
-        let without_folders = self.is_without_folders(workload.name(), seed);
-        let mut faults = match without_folders {
-            true => nemesis::without_folders(),
-            false => nemesis::all(),
-        };
-        if !self.databases.is_empty() && !without_folders {
-            faults.extend(nemesis::of_databases());
-        }
-        check_fault_names(&faults, &self.nemesis)?;
-        match self.nemesis.iter().any(|asked| asked == "all") {
-            true => faults = nemesis::draw(faults, seeded, (index, workloads), self.seconds),
-            false => faults.retain(|fault| self.nemesis.iter().any(|asked| asked == fault.name())),
-        }
-        Ok(Plan {
-            seed: seeded,
-            duration: Duration::from_secs(self.seconds),
-            clients: 8,
-            layout: Layout {
-                coordinators: self.nodes,
-                participants: PARTICIPANTS,
-                replaced: 0,
-            },
-            databases: self.databases.clone(),
-            without_folders,
-            plain_text: self.plain_text,
-            segment_mib: self.segment_mib,
-            command: self.command(workload.name(), seed),
-            workload,
-            faults,
-            executable: std::env::current_exe()?,
-            folder,
-        })
-    }
-
-    /// Whether participants with a database run without data folders. Requires an odd seed, and no requested fault that needs the
-    /// folders.
-    fn is_without_folders(&self, workload: &str, seed: u64) -> bool {
-        let fitting = nemesis::without_folders();
-        let mut asked = self.nemesis.iter();
-        let fits = asked.all(|asked| {
-            ["all", "none"].contains(&asked.as_str()) || fitting.iter().any(|fault| fault.name() == asked)
-        });
-        // MariaDB then uses reservations, which allow one call for each transaction.
-        let is_supported =
-            ["bank", "keys", "register"].contains(&workload) || !self.databases.contains(&Product::Mariadb);
-        !self.databases.is_empty() && is_supported && seed % 2 == 1 && fits
-    }
-
-    /// The command that repeats the plan, from any folder of the workspace.
-    fn command(&self, workload: &str, seed: u64) -> String {
-        let command = format!(
-            "cargo run --release -p jepsen-style-tests -- run --workload {workload} --nemesis {} --seconds {} \
-             --seed {seed} --nodes {}",
-            self.nemesis.join(","),
-            self.seconds,
-            self.nodes
-        );
-        let names = self.databases.iter().filter_map(ValueEnum::to_possible_value);
-        let names: Vec<String> = names.map(|value| value.get_name().to_owned()).collect();
-        let command = match names.is_empty() {
-            true => command,
-            false => format!("{command} --databases {}", names.join(",")),
-        };
-        let command = match self.segment_mib {
-            Some(mib) => format!("{command} --segment-mib {mib}"),
-            None => command,
-        };
-        match self.plain_text {
-            true => format!("{command} --plain-text"),
-            false => command,
-        }
     }
 }
