@@ -276,30 +276,6 @@ impl RunChecker<'_> {
         Ok(known)
     }
 
-    /// Adds what the participant has counted since its last start to the run's counters.
-    pub(crate) fn note_statistics(&self, machine: &Machine) {
-        let Some((participant, _)) = machine.participant() else {
-            return;
-        };
-        let statistics = participant.statistics();
-        self.notes
-            .add("in_doubt_after_a_restart", statistics.recovered_in_doubt);
-        self.notes.add("inquiry", statistics.inquiries);
-        self.notes.add("duplicate_message", statistics.duplicates);
-        self.notes.add("voted_no", statistics.voted_no);
-        self.notes.add("voted_read_only", statistics.voted_read_only);
-        self.notes.add("branch_committed", statistics.committed);
-        self.notes.add("branch_aborted", statistics.aborted);
-        machine.add_refused(statistics.violations);
-        if statistics.violations > 0 {
-            let what = format!(
-                "{} refused {} messages as protocol violations",
-                machine.name, statistics.violations
-            );
-            self.notes.record_violation("contradicting_message", what);
-        }
-    }
-
     /// Adds a machine's disks to the hash of the trace.
     pub(crate) fn add_to_hash(&self, machine: &Machine) {
         for disk in [&machine.folder, &machine.journal, &machine.snapshots] {
