@@ -9,16 +9,10 @@ use unanimo_participant::database::BINDINGS;
 use unanimo_participant::{Binding, BindingTable, ResourceError};
 
 use crate::branch::database::Database;
-use crate::check::{ServerError, create_table, with_check_timeout};
+use crate::checks::{CREATE_BINDINGS, ServerError, create_table, with_check_timeout};
 use crate::connections::deadline::{try_with_timeout, unavailable, with_timeout};
 use crate::connections::failure::NO_TABLE;
 use crate::connections::session::BEGIN;
-
-const CREATE: &str = "create table if not exists unanimo_bindings (
-    participant varchar(129) character set ascii collate ascii_bin primary key,
-    folder bigint not null,
-    version bigint not null
-) engine = InnoDB";
 
 pub(crate) struct Bindings(pub(crate) Arc<Database>);
 
@@ -27,7 +21,7 @@ impl BindingTable for Bindings {
         Box::pin(async {
             // Avoids the pools, because their first use kills the connections of earlier runs.
             let mut connection = self.0.target().connect().await.map_err(unavailable)?;
-            let created = with_check_timeout(create_table(&mut connection, BINDINGS, CREATE)).await;
+            let created = with_check_timeout(create_table(&mut connection, BINDINGS, CREATE_BINDINGS)).await;
             created.map_err(|error| match error {
                 ServerError::Query(_) => unavailable(error),
                 refused => ResourceError::failed(refused),

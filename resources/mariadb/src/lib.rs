@@ -55,9 +55,10 @@ struct Page;
 
 mod bindings;
 mod branch;
-mod check;
+mod checks;
 mod connections;
 mod connector;
+mod hold_table;
 mod journal;
 mod manager;
 mod metrics;
@@ -69,7 +70,7 @@ mod table;
 mod xa;
 mod xa_branch;
 
-pub use check::ServerError;
+pub use checks::ServerError;
 #[doc(hidden)]
 pub use connections::checked::CheckedConnection;
 pub use connections::connection::ConnectionError;

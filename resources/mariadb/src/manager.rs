@@ -10,7 +10,7 @@ use unanimo_participant::ParticipantOptions;
 use unanimo_participant::database::pool_size;
 
 use crate::branch::database::{Database, Promises};
-use crate::check::{ServerError, check, check_xa, with_check_timeout};
+use crate::checks::{ServerError, check, check_xa, with_check_timeout};
 use crate::connections::connection::{ConnectionError, Target};
 use crate::connections::tls::{TlsError, tls};
 use crate::names::{Incarnation, Names};

@@ -7,7 +7,6 @@ mod confirm_queue;
 mod decision;
 mod decision_statements;
 mod group_commit;
-mod hold_table;
 mod holds;
 mod journal;
 
@@ -32,6 +31,7 @@ use crate::connections::deadline::with_timeout;
 use crate::connections::failure::{BoxError, ENDED, Failure};
 use crate::connections::session::{RELEASE_GUARD, Start};
 use crate::connections::sql::Sql;
+use crate::hold_table;
 use crate::names::Redo;
 use crate::table;
 use confirm_priority::{ConfirmPriority, RunningReserve};

@@ -4,7 +4,8 @@ use std::path::PathBuf;
 
 use tokio_postgres::config::ChannelBinding;
 
-use crate::checks::check::{ServerError, create};
+use crate::checks::error::ServerError;
+use crate::checks::tables::create;
 use crate::connections::connection_string::ConnectionString;
 use crate::connections::driver::Driver as _;
 use crate::connections::sql::{Sql, TokioPostgres};

@@ -48,6 +48,7 @@ mod checks;
 mod connections;
 mod connector;
 mod database;
+mod hold_table;
 mod journal;
 mod limits;
 mod manager;
@@ -65,7 +66,7 @@ mod scope;
 mod server;
 
 pub use branch::operation::Queries;
-pub use checks::check::ServerError;
+pub use checks::error::ServerError;
 pub use connections::connection_string::{Roots, Trust, UrlError, urls};
 pub use connections::driver::{BoxError, Cause, Driver};
 pub use connections::sql::{Sql, TokioPostgres};

@@ -15,7 +15,8 @@ use unanimo_participant::{
 };
 
 use crate::branch::operation::{self, BoxedQueries, Queries, Run};
-use crate::checks::check::{ServerError, check, check_pooler, check_row_key};
+use crate::checks::check::{check, check_pooler, check_row_key};
+use crate::checks::error::ServerError;
 use crate::checks::start::StartCheck;
 use crate::connections::connection_string::{ConnectionString, UrlError};
 use crate::connections::driver::Driver;

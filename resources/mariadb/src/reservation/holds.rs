@@ -14,13 +14,14 @@ use unanimo_participant::{Bytes, ResourceError, TransactionId};
 
 use super::cancelled_call::kill_if_cancelled;
 use super::decision::{End, unreadable};
-use super::{Reservation, Reservations, hold_table};
+use super::{Reservation, Reservations};
 use crate::branch::database::Database;
-use crate::check::{create_table, warn_of_connection_limits, with_check_timeout};
+use crate::checks::{create_table, warn_of_connection_limits, with_check_timeout};
 use crate::connections::deadline::{TIMEOUT, unavailable, with_timeout};
 use crate::connections::failure::{BoxError, Failure};
 use crate::connections::session::{BEGIN, RELEASE_GUARD, ROLLBACK, Session};
 use crate::connections::sql::Sql;
+use crate::hold_table;
 use crate::names::Names;
 
 /// The columns that [`hold_table::lock`] reads.

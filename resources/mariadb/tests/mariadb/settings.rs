@@ -160,7 +160,7 @@ async fn missing_privileges_are_reported_with_the_grant() {
         .await;
     let mut options = world.options();
     options.url = options.url.replace("root@", "no_rights@");
-    // A shared journal needs several tables, and one error has the SQL for all of them.
+    // One error has the SQL for all tables, including those that are created on first use.
     for shares_journal in [true, false] {
         options.shares_journal = shares_journal;
         let error = expect_connect_error(options.clone()).await;
@@ -169,8 +169,14 @@ async fn missing_privileges_are_reported_with_the_grant() {
         };
         world.run(sql).await;
         connect_with_retry(|| MariaDb::connect_with(options.clone())).await;
+        if shares_journal {
+            // Fails if the first error lacked this table, and makes the second error need it.
+            world.run("revoke all on unanimo_holds from no_rights@'%'").await;
+        }
     }
-    world.reserving_with(options.clone()).await;
+    let manager = world.reserving_with(options.clone()).await;
+    manager.holds().await.unwrap();
+    manager.binding_table().unwrap().open().await.unwrap();
     options.url.truncate(options.url.len() - "no_rights".len());
     let error = expect_connect_error(options).await.to_string();
     assert!(error.contains("names no database"), "{error}");

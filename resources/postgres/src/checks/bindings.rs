@@ -9,17 +9,12 @@ use unanimo_participant::{Binding, BindingTable, ResourceError};
 
 use super::failover::FailoverCheck;
 use super::start::StartCheck;
+use super::tables::CREATE_BINDINGS;
 use crate::connections::connection::column;
 use crate::connections::driver::Driver;
 use crate::connections::failure::has_code;
 use crate::marks::FORCE_SYNCHRONOUS_COMMIT;
 use crate::server::Server;
-
-const CREATE: &str = "create table if not exists unanimo_bindings (
-    participant text collate \"C\" primary key,
-    folder bigint not null,
-    version bigint not null
-)";
 
 pub(crate) struct Bindings<D: Driver> {
     server: Arc<Server>,
@@ -63,7 +58,7 @@ impl<D: Driver> Bindings<D> {
 impl<D: Driver> BindingTable for Bindings<D> {
     fn open(&self) -> BoxFuture<'_, Result<Option<Binding>, ResourceError>> {
         Box::pin(async {
-            self.start.create_table(BINDINGS, CREATE).await?;
+            self.start.create_table(BINDINGS, CREATE_BINDINGS).await?;
             self.query(&Binding::select_sql(&self.server.names.owner())).await
         })
     }

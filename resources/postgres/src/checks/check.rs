@@ -1,15 +1,13 @@
 //! Checks a server before a participant relies on it.
 
-use thiserror::Error;
 use tokio_postgres::error::SqlState;
-use unanimo_core::error_chain;
-use unanimo_participant::database::{WrongSetting, join_settings};
+use unanimo_participant::database::WrongSetting;
 
+use super::error::ServerError;
+use super::tables::create_all;
 use crate::connections::connection::{Connection, column};
 use crate::connections::failure::has_code;
-use crate::journal::tables;
 use crate::limits::{ConnectionLimit, Limits, ProcessDemand, SLOTS};
-use crate::marks;
 use crate::names::identifier;
 use crate::row_key::{ADD_BUCKETS, HAS_BUCKETS, RowKey};
 
@@ -18,72 +16,6 @@ const MIN_VERSION: usize = 130_000;
 
 /// The SQL expression for the WAL timeline of a primary.
 pub(super) const TIMELINE: &str = "left(pg_walfile_name(pg_current_wal_lsn()), 8)";
-
-/// A startup check of the server has failed.
-#[derive(Debug, Error)]
-pub enum ServerError {
-    /// Some settings have to change.
-    #[error(
-        "unsupported server settings: {}. On a managed server, change server-wide settings in the provider's parameters",
-        join_settings(.0)
-    )]
-    Settings(Vec<WrongSetting>),
-    /// The role cannot create a missing table, or lacks privileges on an existing one.
-    #[error(
-        "the database role {role} may not create or use the table {table}: {reason}. Run as the owner of the schema or table:\n{sql}"
-    )]
-    Table {
-        /// The name of the table that is missing or inaccessible.
-        table: &'static str,
-        /// The database role that lacks the privileges.
-        role: String,
-        /// Why the table cannot be created or used.
-        reason: String,
-        /// The SQL that creates the table and grants the privileges, and does the same for other tables that the check has refused.
-        sql: String,
-    },
-    /// A table of the participant is partitioned, or has child tables.
-    #[error(
-        "the table {table} is partitioned or has child tables, which a participant does not support. Copy its rows \
-         into a plain table of this name"
-    )]
-    Partitioned {
-        /// The name of the table to replace with a plain one.
-        table: &'static str,
-    },
-    /// A table of the participant lacks its primary key, and would accept duplicates.
-    #[error(
-        "the table {table} has no primary key. If a dump is being restored, wait until that is complete. Otherwise add the key of this \
-         definition:\n{definition}"
-    )]
-    WithoutPrimaryKey {
-        /// The name of the table.
-        table: &'static str,
-        /// The SQL that creates the table.
-        definition: String,
-    },
-    /// The role has no schema for the tables of this crate.
-    #[error(
-        "the database role {role} has no usable schema in its search_path ({search_path}). Create the schema, or run `grant usage on \
-         schema SCHEMA to {role}`"
-    )]
-    Schema {
-        /// The database role, quoted.
-        role: String,
-        /// The connection's `search_path`.
-        search_path: String,
-    },
-    /// The server does not report its position in the WAL.
-    #[error(
-        "cannot read the server's WAL timeline ({}). A participant with a data folder needs it to detect a failover. Allow the role to \
-         call pg_current_wal_lsn() and pg_walfile_name(), or run without a data folder",
-        error_chain(.0)
-    )]
-    Timeline(tokio_postgres::Error),
-    /// The check itself failed.
-    #[error("cannot check the server's settings: {}", error_chain(.0))]
-    Query(#[from] tokio_postgres::Error),
-}
 
 /// What the checks found on a server that can keep promises.
 pub(crate) struct CheckedServer {
@@ -154,11 +86,7 @@ pub(crate) async fn check(
     if !shares_journal {
         check_timeline(connection).await?;
     }
-    let mut needed = vec![(marks::TABLE, marks::CREATE)];
-    if shares_journal {
-        needed.extend(tables::ALL);
-    }
-    create_all(connection, &needed).await?;
+    create_all(connection, shares_journal).await?;
     Ok(CheckedServer {
         too_few_slots: wrong.pop(),
         limits,
@@ -243,129 +171,5 @@ pub(crate) async fn check_pooler(connection: &Connection, role: Option<&str>) ->
     match wrong.is_empty() {
         true => Ok(()),
         false => Err(ServerError::Settings(wrong)),
-    }
-}
-
-/// Creates the participant's tables. One error has the SQL for all unusable tables, so that an administrator has to act only once.
-async fn create_all(connection: &Connection, tables: &[(&'static str, &str)]) -> Result<(), ServerError> {
-    let mut result = Ok(());
-    for (table, statement) in tables {
-        match (
-            create_unpartitioned(connection, table, statement).await,
-            &mut result,
-        ) {
-            (Ok(()), _) => {}
-            (Err(ServerError::Table { sql: more, .. }), Err(ServerError::Table { sql, .. })) => {
-                *sql += &format!("\n{more}")
-            }
-            (Err(first @ ServerError::Table { .. }), _) => result = Err(first),
-            (Err(error), _) => return Err(error),
-        }
-    }
-    result
-}
-
-/// Like [`create`], for a table of the participant. Marks, promises and reservations are cleaned up by `ctid`, which is unique within one
-/// partition only. The other tables are too small to need partitions.
-pub(crate) async fn create_unpartitioned(
-    connection: &Connection,
-    table: &'static str,
-    statement: &str,
-) -> Result<(), ServerError> {
-    create(connection, table, statement).await?;
-    let query = format!(
-        "select relkind = 'p' or exists (select from pg_inherits where inhparent = pg_class.oid), \
-         exists (select from pg_index where indrelid = pg_class.oid and indisunique and indisvalid) \
-         from pg_class where oid = to_regclass('{table}')"
-    );
-    let rows = connection.rows(&query).await?;
-    match (column(rows.first(), 0), column(rows.first(), 1)) {
-        ("t", _) => Err(ServerError::Partitioned { table }),
-        // `pg_restore` adds the keys after the rows.
-        (_, "f") => Err(ServerError::WithoutPrimaryKey {
-            table,
-            definition: statement.to_owned(),
-        }),
-        _ => Ok(()),
-    }
-}
-
-/// Creates a table if it is missing, and checks that the role may use it.
-pub(crate) async fn create(
-    connection: &Connection,
-    table: &'static str,
-    statement: &str,
-) -> Result<(), ServerError> {
-    let find = format!("select to_regclass('{table}') is not null");
-    let mut reason = "it is missing";
-    for _ in 0..10 {
-        if column(connection.rows(&find).await?.first(), 0) == "t" {
-            let allowed = ["select", "insert", "update", "delete"]
-                .map(|right| format!("has_table_privilege('{table}', '{right}')"))
-                .join(" and ");
-            let rows = connection.rows(&format!("select {allowed}")).await?;
-            if column(rows.first(), 0) == "t" {
-                return check_row_security(connection, table).await;
-            }
-            reason = "privileges are missing";
-            break;
-        }
-        match connection.client.batch_execute(statement).await {
-            Ok(()) => {}
-            // Another process has created the table at the same time.
-            Err(error)
-                if [
-                    SqlState::UNIQUE_VIOLATION,
-                    SqlState::DUPLICATE_OBJECT,
-                    SqlState::DUPLICATE_TABLE,
-                ]
-                .iter()
-                .any(|code| has_code(&error, code)) => {}
-            Err(error) if has_code(&error, &SqlState::INSUFFICIENT_PRIVILEGE) => break,
-            // The server ignores the schemas of the path that the role may not use.
-            Err(error) if has_code(&error, &SqlState::INVALID_SCHEMA_NAME) => {
-                let find =
-                    "select current_user, current_setting('search_path') where current_schema() is null";
-                let rows = connection.rows(find).await?;
-                if rows.is_empty() {
-                    // The statement itself names a missing schema.
-                    return Err(error.into());
-                }
-                return Err(ServerError::Schema {
-                    role: identifier(column(rows.first(), 0)),
-                    search_path: column(rows.first(), 1).to_owned(),
-                });
-            }
-            Err(error) => return Err(error.into()),
-        }
-    }
-    let role = connection.rows("select current_user").await?;
-    let role = column(role.first(), 0);
-    let grant = format!(
-        "grant select, insert, update, delete on {table} to {}",
-        identifier(role)
-    );
-    Err(ServerError::Table {
-        table,
-        role: role.to_owned(),
-        reason: reason.to_owned(),
-        sql: format!("{statement};\n{grant};"),
-    })
-}
-
-/// Refuses a table whose row-level security has no policy: queries would silently find no rows. Policies are the owner's responsibility.
-async fn check_row_security(connection: &Connection, table: &'static str) -> Result<(), ServerError> {
-    let query = format!(
-        "select current_user where row_security_active('{table}') \
-         and not exists (select from pg_policy where polrelid = '{table}'::regclass)"
-    );
-    match connection.rows(&query).await?.first() {
-        None => Ok(()),
-        role => Err(ServerError::Table {
-            table,
-            role: column(role, 0).to_owned(),
-            reason: "row-level security hides all its rows".to_owned(),
-            sql: format!("alter table {table} disable row level security;"),
-        }),
     }
 }

@@ -7,8 +7,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio::sync::OnceCell;
 use unanimo_participant::ResourceError;
 
-use super::check::{CheckedServer, ServerError, create_unpartitioned};
+use super::check::CheckedServer;
+use super::error::ServerError;
 use super::other_schemas::list_own_prepared;
+use super::tables::create_unpartitioned;
 use crate::connections::connection::column;
 use crate::connections::driver::Driver;
 use crate::connections::pool::Pool;

@@ -16,6 +16,8 @@ use tokio_postgres::{
 };
 use tokio_postgres_rustls::MakeRustlsConnect;
 
+use super::failure::log_loss;
+
 /// Maximum prepared statements of a connection. Without a limit, a service that puts values into the text of its SQL would fill the
 /// server's memory.
 const MAX_STATEMENTS: usize = 256;
@@ -23,9 +25,6 @@ const MAX_STATEMENTS: usize = 256;
 /// How long a dropped connection may take to end its session gracefully. Without this limit the driver would keep the socket open until a
 /// pending statement returns, so abandoned sessions would keep their locks, and use up the server's connections.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(100);
-
-/// The errors with which the server ends a session whose transaction was idle, or open, for too long.
-pub(super) const TRANSACTION_TIMEOUTS: [&str; 2] = ["25P03", "25P04"];
 
 /// The server routine that warns of an interrupted wait for the synchronous standbys. The warning has no specific `SQLSTATE`, and its text
 /// depends on the server's language.
@@ -165,22 +164,6 @@ async fn drive(
         tracing::info!(target: "tokio_postgres::connection", "{severity}: {text}");
     }
     Ok(())
-}
-
-/// Logs an error that has ended a connection between two statements. A timeout is a warning, because the next statement only reports a
-/// closed connection.
-fn log_loss(error: &tokio_postgres::Error) {
-    let is_timeout = error
-        .code()
-        .is_some_and(|code| TRANSACTION_TIMEOUTS.contains(&code.code()));
-    let error = unanimo_core::error_chain(error);
-    match is_timeout {
-        true => tracing::warn!(
-            %error,
-            "PostgreSQL rolled back an open transaction; shorten it, or raise transaction_timeout or the idle timeout"
-        ),
-        false => tracing::debug!(%error, "connection to PostgreSQL lost"),
-    }
 }
 
 /// Whether the client knows all types of a statement without a query.

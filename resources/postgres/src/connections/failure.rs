@@ -7,8 +7,10 @@ use unanimo_core::{BUSY, causes};
 use unanimo_participant::database::log_sql_fault;
 use unanimo_participant::{ResourceError, TransactionId};
 
-use super::connection::TRANSACTION_TIMEOUTS;
 use super::driver::{BoxError, Cause, Driver};
+
+/// The errors with which the server ends a session whose transaction was idle, or open, for too long.
+const TRANSACTION_TIMEOUTS: [&str; 2] = ["25P03", "25P04"];
 
 /// Why an operation or a statement failed.
 #[derive(Debug)]
@@ -96,6 +98,22 @@ pub(crate) fn log_if_fault<D: Driver>(transaction: TransactionId, error: &BoxErr
             || has_no_slots::<D>(&**error))
     {
         log_sql_fault(transaction, message, &code);
+    }
+}
+
+/// Logs an error that has ended a connection between two statements. A timeout is a warning, because the next statement only reports a
+/// closed connection.
+pub(super) fn log_loss(error: &tokio_postgres::Error) {
+    let is_timeout = error
+        .code()
+        .is_some_and(|code| TRANSACTION_TIMEOUTS.contains(&code.code()));
+    let error = unanimo_core::error_chain(error);
+    match is_timeout {
+        true => tracing::warn!(
+            %error,
+            "PostgreSQL rolled back an open transaction; shorten it, or raise transaction_timeout or the idle timeout"
+        ),
+        false => tracing::debug!(%error, "connection to PostgreSQL lost"),
     }
 }
 

@@ -5,12 +5,13 @@ use tokio_postgres::error::SqlState;
 use unanimo_core::participant::must_apply;
 use unanimo_participant::{ResourceError, TransactionId};
 
-use super::{Request, Reservation, Reservations, hold_table};
+use super::{Request, Reservation, Reservations};
 use crate::branch::session::{ENDED, Session, explain_commit_error, explain_error};
 use crate::branch::{commit_guard, standby_barrier};
 use crate::connections::driver::{BoxError, Cause, Driver};
 use crate::connections::echo::Echo;
 use crate::connections::failure::Failure;
+use crate::hold_table;
 use crate::marks::{ENABLE_WARNINGS, FORCE_SYNCHRONOUS_COMMIT};
 use crate::names::literal;
 use crate::reservation_table as table;

@@ -15,13 +15,14 @@ use unanimo_participant::{Bytes, ResourceError, TransactionId};
 use super::decision::{
     End, commit, commit_after_service, run, run_before_service, run_with_echo, unreadable,
 };
-use super::{Reservation, Reservations, hold_table};
+use super::{Reservation, Reservations};
 use crate::branch::session::{ENDED, Session};
 use crate::connections::connection::column;
 use crate::connections::driver::{BoxError, Driver};
 use crate::connections::failure::Failure;
 use crate::connections::sql::TokioPostgres;
 use crate::database::Database;
+use crate::hold_table;
 use crate::marks;
 use crate::server::TIMEOUT;
 

@@ -1,7 +1,6 @@
 //! Reservations: a promise is an ordinary commit, whose effect the service confirms or cancels after the decision.
 
 mod decision;
-mod hold_table;
 mod holds;
 mod journal;
 
@@ -24,6 +23,7 @@ use crate::connections::driver::{BoxError, Driver};
 use crate::connections::failure::Failure;
 use crate::connections::sql::{Sql, TokioPostgres};
 use crate::database::Database;
+use crate::hold_table;
 use crate::promise_kind::PromiseKind;
 use crate::reservation_table as table;
 use crate::server::BATCH;

@@ -161,7 +161,7 @@ async fn a_privilege_error_includes_the_grant_statement() {
     world.client.batch_execute(role).await.unwrap();
     let mut options = world.options();
     options.url = options.url.replace("postgres@", "no_rights@");
-    // A shared journal needs several more tables, and one error has the SQL for all of them.
+    // One error has the SQL for all tables, including those that are created on first use.
     for shares_journal in [false, true] {
         options.shares_journal = shares_journal;
         let error = connect_error(options.clone()).await;
@@ -169,8 +169,30 @@ async fn a_privilege_error_includes_the_grant_statement() {
             panic!("{error}");
         };
         world.client.batch_execute(sql).await.unwrap();
-        Postgres::connect_with(options.clone()).await.unwrap();
+        let manager = Postgres::connect_with(options.clone())
+            .await
+            .unwrap()
+            .reservation(Plans);
+        manager.holds().await.unwrap();
+        if !shares_journal {
+            manager.prepared().await.unwrap();
+            manager.binding_table().unwrap().open().await.unwrap();
+        }
     }
+}
+
+#[tokio::test]
+async fn a_refused_role_creates_no_table_for_later_use() {
+    let world = World::new("wrong_role").await;
+    Postgres::connect_with(world.options()).await.unwrap();
+    let role = "create role wrong_role login; grant all on schema wrong_role to wrong_role";
+    world.client.batch_execute(role).await.unwrap();
+    let mut options = world.options();
+    options.url = options.url.replace("postgres@", "wrong_role@");
+    let error = connect_error(options).await.to_string();
+    assert!(error.contains("privileges are missing"), "{error}");
+    let owned = "select tablename from pg_tables where tableowner = 'wrong_role'";
+    assert!(world.client.query(owned, &[]).await.unwrap().is_empty());
 }
 
 #[tokio::test]

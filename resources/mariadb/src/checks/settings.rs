@@ -1,68 +1,22 @@
-//! Checks a server before a participant relies on it.
+//! Checks the server's version and settings.
 
 use std::io;
 use std::time::Duration;
 
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable as _;
-use thiserror::Error;
 use tokio::time::timeout;
-use unanimo_core::error_chain;
-use unanimo_participant::database::{WrongSetting, join_settings};
+use unanimo_participant::database::WrongSetting;
 
-use crate::connections::failure::{NO_TABLE, code};
-use crate::journal::tables;
-use crate::table::{CREATE, IS_READ_ONLY, TABLE};
+use super::error::ServerError;
+use super::tables::create_tables;
+use crate::table::IS_READ_ONLY;
 
 /// Minimum version. Earlier versions lose prepared XA branches with their connection, or are untested.
 const VERSION: (u32, u32) = (10, 6);
 
 /// Timeout of a whole check. It is long, because creating a table waits for the disk.
 const TIMEOUT: Duration = Duration::from_secs(60);
-
-/// The user lacks a privilege for the table or for its database.
-const DENIED: [u16; 2] = [1142, 1044];
-
-/// The server's version, settings or privileges are unsuitable for a participant, or the check itself has failed.
-#[derive(Debug, Error)]
-pub enum ServerError {
-    /// The server is not MariaDB.
-    #[error(
-        "the server is not MariaDB; its version is {version}. MySQL is not supported because it ends XA transactions differently"
-    )]
-    NotMariaDb {
-        /// The server's version.
-        version: String,
-    },
-    /// Some settings have to change.
-    #[error(
-        "unsupported server settings: {}. On a managed server, change server-wide settings in the provider's parameters",
-        join_settings(.0)
-    )]
-    Settings(Vec<WrongSetting>),
-    /// Galera does not support XA.
-    #[error(
-        "the server belongs to a Galera cluster, which has no XA transactions: use MariaDb::reservation, or a server without Galera"
-    )]
-    Galera,
-    /// The user may neither create nor use a table of this crate.
-    #[error(
-        "the database user {user} may not create or use the table {table}: {reason}. Run as an administrator:\n{sql}"
-    )]
-    Table {
-        /// The name of the table that is missing or inaccessible.
-        table: &'static str,
-        /// The database user that lacks the privileges.
-        user: String,
-        /// Why the table cannot be created or used.
-        reason: String,
-        /// The SQL that creates the table and grants the privileges, and does the same for other tables that the check has refused.
-        sql: String,
-    },
-    /// The check itself failed.
-    #[error("cannot check the server's settings: {}", error_chain(.0))]
-    Query(#[from] mysql_async::Error),
-}
 
 /// The result of a check, or an error after [`TIMEOUT`].
 pub(crate) async fn with_check_timeout(
@@ -132,11 +86,7 @@ pub(crate) async fn check(
     if !wrong.is_empty() {
         return Err(ServerError::Settings(wrong));
     }
-    let needed = match shares_journal {
-        false => [(TABLE, CREATE)].as_slice(),
-        true => &tables::ALL,
-    };
-    create_tables(connection, needed).await?;
+    create_tables(connection, shares_journal).await?;
     warn_of_replication(connection).await?;
     warn_of_connection_limits(connection, connections).await?;
     warn_of_other_engines(connection).await
@@ -159,67 +109,6 @@ fn parse_version(version: &str) -> (u32, u32) {
     let version = version.strip_prefix("5.5.5-").unwrap_or(version);
     let mut numbers = version.split(['.', '-']).map(|part| part.parse().unwrap_or(0));
     (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0))
-}
-
-/// Creates the participant's tables. One error has the SQL for all unusable tables, so that an administrator has to act only once.
-async fn create_tables(connection: &mut Conn, tables: &[(&'static str, &str)]) -> Result<(), ServerError> {
-    let mut result = Ok(());
-    for (table, create) in tables {
-        match (create_table(connection, table, create).await, &mut result) {
-            (Ok(()), _) => {}
-            (Err(ServerError::Table { sql: more, .. }), Err(ServerError::Table { sql, .. })) => {
-                *sql += &format!("\n{more}")
-            }
-            (Err(first @ ServerError::Table { .. }), _) => result = Err(first),
-            (Err(error), _) => return Err(error),
-        }
-    }
-    result
-}
-
-/// Creates a table if it is missing, and checks that the user may use it.
-pub(crate) async fn create_table(
-    connection: &mut Conn,
-    table: &'static str,
-    create: &str,
-) -> Result<(), ServerError> {
-    let mut tried = try_table(connection, table).await;
-    if matches!(&tried, Err(error) if code(error) == Some(NO_TABLE)) {
-        tried = match connection.query_drop(create).await {
-            Ok(()) => try_table(connection, table).await,
-            Err(error) => Err(error),
-        };
-    }
-    let Err(error) = tried else { return Ok(()) };
-    if !code(&error).is_some_and(|code| DENIED.contains(&code)) {
-        return Err(error.into());
-    }
-    let identity = "select current_user(), database()";
-    let (user, database): (String, String) = connection.query_first(identity).await?.unwrap_or_default();
-    let (name, host) = user.rsplit_once('@').unwrap_or((&user, "%"));
-    let grant = format!("grant select, insert, update, delete on `{database}`.{table} to '{name}'@'{host}'");
-    Err(ServerError::Table {
-        table,
-        reason: error_chain(&error),
-        sql: format!("use `{database}`;\n{create};\n{grant};"),
-        user,
-    })
-}
-
-/// Checks the privileges: runs each kind of statement that a participant needs for the table, without changing a row.
-async fn try_table(connection: &mut Conn, table: &str) -> Result<(), mysql_async::Error> {
-    // Read committed takes no gap locks, which would block other participants.
-    let tried = connection
-        .query_drop(format!(
-            "set transaction isolation level read committed; start transaction; \
-             insert into {table} select * from {table} where participant = ''; \
-             update {table} set participant = '' where participant = ''; delete from {table} where participant = ''; rollback"
-        ))
-        .await;
-    if tried.is_err() {
-        connection.query_drop("rollback").await?;
-    }
-    tried
 }
 
 /// Warns if the server replicates from another server. This is not an error, because a primary may also be a replica: for other databases,

@@ -9,10 +9,10 @@ use unanimo_participant::{Settlement, TransactionId};
 use crate::names::Names;
 use crate::table::{EMPTY, bytes_literal};
 
-pub(super) const TABLE: &str = "unanimo_holds";
+pub(crate) const TABLE: &str = "unanimo_holds";
 
 /// Creates the table. Its times are UTC, because with local time the change to daylight saving time would shorten holds.
-pub(super) const CREATE: &str = "create table if not exists unanimo_holds (
+pub(crate) const CREATE: &str = "create table if not exists unanimo_holds (
     participant varchar(129) character set ascii collate ascii_bin not null,
     hold varchar(64) character set ascii collate ascii_bin not null,
     operation longblob not null,
@@ -22,7 +22,7 @@ pub(super) const CREATE: &str = "create table if not exists unanimo_holds (
     key expires (participant, expires)
 ) engine = InnoDB";
 
-pub(super) fn insert(names: &Names, hold: &HoldId, operation: &[u8], time: Duration) -> String {
+pub(crate) fn insert(names: &Names, hold: &HoldId, operation: &[u8], time: Duration) -> String {
     format!(
         "insert into {TABLE} values ('{}', '{hold}', {}, utc_timestamp(6) + interval {} microsecond, null)",
         names.owner(),
@@ -36,7 +36,7 @@ pub(super) fn insert(names: &Names, hold: &HoldId, operation: &[u8], time: Durat
 ///
 /// If the hold is new, reads nothing, and locks its key by inserting and deleting a row: a locking read would lock a gap. The row must not
 /// stay, because a `reserve` that commits by itself and then fails would create the hold.
-pub(super) fn renew_or_lock(names: &Names, hold: &HoldId, operation: &[u8], time: Duration) -> String {
+pub(crate) fn renew_or_lock(names: &Names, hold: &HoldId, operation: &[u8], time: Duration) -> String {
     format!(
         "{} on duplicate key update expires = greatest(values(expires), expires + interval 1 microsecond); \
          if row_count() = 1 then {}; else select operation = {} from {TABLE} where {}; end if",
@@ -48,7 +48,7 @@ pub(super) fn renew_or_lock(names: &Names, hold: &HoldId, operation: &[u8], time
 }
 
 /// Locks the row of a hold. Reads its operation, the transaction that has promised it, and whether the hold has expired.
-pub(super) fn lock(names: &Names, hold: &HoldId) -> String {
+pub(crate) fn lock(names: &Names, hold: &HoldId) -> String {
     format!(
         "select operation, transaction, expires <= utc_timestamp(6) from {TABLE} where {} for update",
         row_filter(names, hold)
@@ -56,7 +56,7 @@ pub(super) fn lock(names: &Names, hold: &HoldId) -> String {
 }
 
 /// Stores which transaction has promised the hold.
-pub(super) fn promise(names: &Names, hold: &HoldId, transaction: TransactionId) -> String {
+pub(crate) fn promise(names: &Names, hold: &HoldId, transaction: TransactionId) -> String {
     format!(
         "update {TABLE} set transaction = '{transaction}' where {}",
         row_filter(names, hold)
@@ -64,7 +64,7 @@ pub(super) fn promise(names: &Names, hold: &HoldId, transaction: TransactionId) 
 }
 
 /// Returns the holds of an aborted transaction to their customer.
-pub(super) fn clear_promise(names: &Names, holds: &BTreeSet<HoldId>, transaction: TransactionId) -> String {
+pub(crate) fn clear_promise(names: &Names, holds: &BTreeSet<HoldId>, transaction: TransactionId) -> String {
     let holds: Vec<String> = holds.iter().map(|hold| format!("'{hold}'")).collect();
     format!(
         "update {TABLE} set transaction = null where participant = '{}' and hold in ({}) and transaction = '{transaction}'",
@@ -73,13 +73,13 @@ pub(super) fn clear_promise(names: &Names, holds: &BTreeSet<HoldId>, transaction
     )
 }
 
-pub(super) fn delete(names: &Names, hold: &HoldId) -> String {
+pub(crate) fn delete(names: &Names, hold: &HoldId) -> String {
     format!("delete from {TABLE} where {}", row_filter(names, hold))
 }
 
 /// Makes the commit of the SQL transaction flush the log, without a visible change. The temporary row has an invalid hold id, so it cannot
 /// collide with a hold.
-pub(super) fn touch(names: &Names) -> String {
+pub(crate) fn touch(names: &Names) -> String {
     let (participant, hold) = (names.owner(), "concat(' ', connection_id())");
     format!(
         "insert into {TABLE} values ('{participant}', {hold}, {EMPTY}, utc_timestamp(6), null); \
@@ -88,7 +88,7 @@ pub(super) fn touch(names: &Names) -> String {
 }
 
 /// Ends the promise of all holds of a transaction that an operator has settled: deletes them, or returns them to their customer.
-pub(super) fn settle(names: &Names, transaction: TransactionId, settlement: Settlement) -> String {
+pub(crate) fn settle(names: &Names, transaction: TransactionId, settlement: Settlement) -> String {
     let own = format!(
         "participant = '{}' and transaction = '{transaction}'",
         names.owner()
@@ -100,7 +100,7 @@ pub(super) fn settle(names: &Names, transaction: TransactionId, settlement: Sett
 }
 
 /// Reads expired holds, the oldest first. Omits promised ones, which could fill the page; the release checks again under the lock.
-pub(super) fn overdue(names: &Names, limit: usize) -> String {
+pub(crate) fn overdue(names: &Names, limit: usize) -> String {
     format!(
         "select hold from {TABLE} where participant = '{}' and expires <= utc_timestamp(6) and transaction is null \
          order by expires limit {limit}",

@@ -1,6 +1,6 @@
 //! Lockout: a pool has no connection left and cannot log in, as with a stale password or without free file descriptors. Heartbeats would
 //! still succeed on their open connection, and coordinators would keep sending transactions. So the process suspends its heartbeats, and
-//! the other processes [fence](super::fencing) and deregister it.
+//! the other processes [fence](crate::database::fencing) and deregister it.
 
 use std::error::Error;
 use std::sync::Arc;

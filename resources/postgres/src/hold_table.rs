@@ -9,11 +9,11 @@ use unanimo_participant::{Settlement, TransactionId};
 use crate::marks::OPEN_TRANSACTION_ID;
 use crate::names::{Names, literal};
 
-pub(super) const TABLE: &str = "unanimo_holds";
+pub(crate) const TABLE: &str = "unanimo_holds";
 
 /// Creates the table. The index's predicate is always true. Without the predicate, the planner might use this index instead of the primary
 /// key to look up a single hold, if the participant is missing from the table's statistics.
-pub(super) const CREATE: &str = "create table if not exists unanimo_holds (
+pub(crate) const CREATE: &str = "create table if not exists unanimo_holds (
     participant text collate \"C\" not null,
     hold text collate \"C\" not null,
     operation bytea not null,
@@ -24,7 +24,7 @@ pub(super) const CREATE: &str = "create table if not exists unanimo_holds (
 create index if not exists unanimo_holds_expires on unanimo_holds (participant, expires) where expires is not null";
 
 /// Adds a hold, unless it exists. Returns whether it is new. Fails without the primary key, which a restore adds last.
-pub(super) fn insert(names: &Names, hold: &HoldId, operation: &[u8], time: Duration) -> String {
+pub(crate) fn insert(names: &Names, hold: &HoldId, operation: &[u8], time: Duration) -> String {
     let (participant, operation, expires) = (
         literal(&names.owner()),
         hex::encode(operation),
@@ -37,7 +37,7 @@ pub(super) fn insert(names: &Names, hold: &HoldId, operation: &[u8], time: Durat
 }
 
 /// Extends a hold. Returns whether its stored operation equals `operation`, or no row if the hold does not exist.
-pub(super) fn renew(names: &Names, hold: &HoldId, operation: &[u8], time: Duration) -> String {
+pub(crate) fn renew(names: &Names, hold: &HoldId, operation: &[u8], time: Duration) -> String {
     let (operation, expires) = (hex::encode(operation), expiry_after(time));
     format!(
         "update {TABLE} set expires = greatest(expires, {expires}) where {} returning operation = decode('{operation}', 'hex')",
@@ -52,18 +52,18 @@ fn expiry_after(time: Duration) -> String {
 
 /// Precedes the commit of a hold. Fails if the service's method has ended the SQL transaction. Disables the statement timeout, because
 /// it must not interrupt a commit that waits for a synchronous standby.
-pub(super) fn before_commit() -> String {
+pub(crate) fn before_commit() -> String {
     format!(
         "set local statement_timeout = 0; insert into {TABLE} (participant) select null where {OPEN_TRANSACTION_ID} is null"
     )
 }
 
-pub(super) fn delete(names: &Names, hold: &HoldId) -> String {
+pub(crate) fn delete(names: &Names, hold: &HoldId) -> String {
     format!("delete from {TABLE} where {}", row_condition(names, hold))
 }
 
 /// Locks the hold's row. Reads its operation, the transaction that has promised it, and whether the hold has expired.
-pub(super) fn lock(names: &Names, hold: &HoldId) -> String {
+pub(crate) fn lock(names: &Names, hold: &HoldId) -> String {
     format!(
         "select encode(operation, 'hex'), transaction, expires <= clock_timestamp() from {TABLE} where {} for update",
         row_condition(names, hold)
@@ -71,7 +71,7 @@ pub(super) fn lock(names: &Names, hold: &HoldId) -> String {
 }
 
 /// Stores which transaction has promised the hold.
-pub(super) fn promise(names: &Names, hold: &HoldId, transaction: TransactionId) -> String {
+pub(crate) fn promise(names: &Names, hold: &HoldId, transaction: TransactionId) -> String {
     format!(
         "update {TABLE} set transaction = '{transaction}' where {}",
         row_condition(names, hold)
@@ -79,7 +79,7 @@ pub(super) fn promise(names: &Names, hold: &HoldId, transaction: TransactionId) 
 }
 
 /// Returns the holds of an aborted transaction to their customer.
-pub(super) fn clear_promise(names: &Names, holds: &BTreeSet<HoldId>, transaction: TransactionId) -> String {
+pub(crate) fn clear_promise(names: &Names, holds: &BTreeSet<HoldId>, transaction: TransactionId) -> String {
     let participant = literal(&names.owner());
     let holds: Vec<String> = holds.iter().map(|hold| format!("'{hold}'")).collect();
     format!(
@@ -90,7 +90,7 @@ pub(super) fn clear_promise(names: &Names, holds: &BTreeSet<HoldId>, transaction
 }
 
 /// Ends the promise of all holds of a transaction that an operator has settled: deletes them, or returns them to their customer.
-pub(super) fn settle(names: &Names, transaction: TransactionId, settlement: Settlement) -> String {
+pub(crate) fn settle(names: &Names, transaction: TransactionId, settlement: Settlement) -> String {
     let condition = format!(
         "participant = {} and transaction = '{transaction}'",
         literal(&names.owner())
@@ -102,7 +102,7 @@ pub(super) fn settle(names: &Names, transaction: TransactionId, settlement: Sett
 }
 
 /// Reads expired holds, the oldest first. Omits promised ones, which could fill the page; the release checks again under the lock.
-pub(super) fn overdue(names: &Names, limit: usize) -> String {
+pub(crate) fn overdue(names: &Names, limit: usize) -> String {
     let participant = literal(&names.owner());
     format!(
         "select hold from {TABLE} where participant = {participant} and expires <= now() and transaction is null \
