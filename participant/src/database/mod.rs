@@ -18,7 +18,8 @@ pub use call_batcher::CallBatcher;
 pub use connections::host_addresses::HostAddresses;
 pub use connections::idle_connections::{IdleConnections, pool_size};
 pub use connections::lockout::{LoginWatch, admit_heartbeat};
-pub use connections::trust_cache::{TrustCache, has_unknown_issuer};
+pub use connections::tls_errors::explain_certificate_error;
+pub use connections::trust_cache::TrustCache;
 pub use decision_queue::DecisionQueue;
 pub use earlier_runs::EarlierRuns;
 pub use expired_holds::HoldSearch;
@@ -29,6 +30,7 @@ pub use promise_checks::{count_lost, count_reappeared};
 pub use sql_faults::log_sql_fault;
 pub use sweep::{abort_interrupted, sweep};
 pub use table_report::TableReport;
+pub use unanimo_proto::transport::{ClientCertificate, ClientCertificateError, KeyPair};
 pub use wrong_setting::{WrongSetting, join_settings};
 
 pub use crate::resource_manager::{BINDINGS, panic_text, queue_deadline};

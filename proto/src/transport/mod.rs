@@ -32,4 +32,7 @@ pub use layers::deadline::{Deadline, DeadlineLayer, DeadlineService};
 pub use layers::peer::{Peer, PeerLayer, PeerService};
 pub use resolver::resolve_host;
 pub use size::{MAX_MESSAGE_BYTES, TooLarge, check_size};
-pub use tls::{Credentials, CredentialsError, PlainText, Socket, TlsConnector, certificate_refused};
+pub use tls::{
+    ClientCertificate, ClientCertificateError, Credentials, CredentialsError, KeyPair, PlainText, Socket,
+    TlsConnector, certificate_refused,
+};

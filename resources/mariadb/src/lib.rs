@@ -84,5 +84,5 @@ pub use mysql_async;
 pub use options::MariaDbOptions;
 pub use reservation::{Holds, Reservation, Reservations};
 pub use unanimo_core::{HoldId, Vote};
-pub use unanimo_participant::database::WrongSetting;
+pub use unanimo_participant::database::{ClientCertificateError, WrongSetting};
 pub use xa::Xa;

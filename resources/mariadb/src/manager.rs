@@ -11,6 +11,7 @@ use unanimo_participant::database::pool_size;
 
 use crate::branch::database::{Database, Promises};
 use crate::checks::{ServerError, check, check_xa, with_check_timeout};
+use crate::connections::client_certificate::split_url;
 use crate::connections::connection::{ConnectionError, Target};
 use crate::connections::tls::{TlsError, tls};
 use crate::names::{Incarnation, Names};
@@ -34,7 +35,7 @@ pub enum ConnectError {
     /// The connection string has no database.
     #[error("the connection string names no database: mariadb://user@host/DATABASE")]
     NoDatabase,
-    /// The CA certificates cannot be used.
+    /// The CA certificates or the client certificate cannot be used.
     #[error(transparent)]
     Tls(#[from] TlsError),
     /// The server cannot be reached, or refuses the connection.
@@ -76,6 +77,7 @@ pub(crate) fn parse(
         Some(rest) => format!("mysql:{rest}"),
         None => url.to_owned(),
     };
+    let (url, client_certificate) = split_url(&url).map_err(TlsError::from)?;
     let opts = Opts::from_url(&url).map_err(|error| match url.split_once('?') {
         // The driver's error would quote the rest of the password as an unknown setting.
         Some((_, settings)) if settings.contains('@') => ConnectError::UnescapedPassword,
@@ -83,9 +85,15 @@ pub(crate) fn parse(
     })?;
     let database = opts.db_name().filter(|name| !name.is_empty());
     let database = database.ok_or(ConnectError::NoDatabase)?.to_owned();
-    let tls = tls(&opts, &url, issuers)?;
+    let tls = tls(&opts, &url, issuers, client_certificate.as_ref())?;
     Ok((
-        Target::new(opts, tls, issuers.map(Path::to_owned), password_file),
+        Target::new(
+            opts,
+            tls,
+            issuers.map(Path::to_owned),
+            client_certificate,
+            password_file,
+        ),
         database,
     ))
 }
@@ -175,8 +183,11 @@ mod tests {
 
     #[test]
     fn a_password_with_a_question_mark_is_not_quoted() {
-        let error = error_chain(&parse("mariadb://a:12?secret@db/shop", None, None).err().unwrap());
-        assert!(!error.contains("secret") && error.contains("%3F"), "{error}");
+        for settings in ["", "?ssl_cert=/a&ssl_key=/b"] {
+            let url = format!("mariadb://a:12?secret@db/shop{settings}");
+            let error = error_chain(&parse(&url, None, None).err().unwrap());
+            assert!(!error.contains("secret") && error.contains("%3F"), "{error}");
+        }
         assert!(parse("mariadb://a@localhost/shop?socket=/run/mariadb@shop", None, None).is_ok());
     }
 }

@@ -13,6 +13,11 @@ pub struct MariaDbOptions {
     ///
     /// A server on another machine needs a certificate for its host name, unless the string has `?require_ssl=false` (plain text),
     /// `?verify_identity=false` (any name; needs `issuers`; not for proxies that route by SNI) or `?verify_ca=false` (any issuer).
+    ///
+    /// `?ssl_cert=/path&ssl_key=/path` name the PEM files of a client certificate and its unencrypted key, which are read for each new
+    /// connection. Without `ssl_key` the key is in the certificate's file. `ssl_cert` enables verified TLS for a local server, too; a
+    /// socket or `require_ssl=false` ignores it. The driver does not know these settings, so a service's own pool needs a string without
+    /// them.
     pub url: String,
     /// A PEM file with the trusted CA certificates, read for each new connection. Default: the operating system's trust store, whose
     /// changes apply within seconds.

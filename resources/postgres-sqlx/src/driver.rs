@@ -3,18 +3,21 @@
 use std::error::Error;
 
 use sqlx::error::DatabaseError;
-use sqlx::postgres::PgDatabaseError;
+use sqlx::postgres::{PgConnectOptions, PgDatabaseError};
 use sqlx::{ConnectOptions as _, Connection as _, Executor as _, PgConnection, Row as _};
 use tokio::time::timeout;
 use unanimo_postgres::tokio_postgres::Config;
 use unanimo_postgres::tokio_postgres::config::{ChannelBinding, TargetSessionAttrs};
-use unanimo_postgres::{BoxError, Cause, Driver, TlsError, Trust, read_root_pem, urls};
+use unanimo_postgres::{
+    BoxError, Cause, ClientCertificate, Driver, TlsError, Trust, read_key_pair, read_root_pem, urls,
+};
 
 use crate::version::{VERIFIES_HOSTADDR, parse, simple_query};
 
 /// sqlx, as the driver of a [`PostgresManager`](unanimo_postgres::PostgresManager).
 pub struct Sqlx {
     trust: Option<Trust>,
+    client_certificate: Option<ClientCertificate>,
 }
 
 impl Driver for Sqlx {
@@ -24,7 +27,15 @@ impl Driver for Sqlx {
 
     fn new(trust: Option<&Trust>) -> Result<Self, TlsError> {
         let trust = trust.cloned();
-        Ok(Self { trust })
+        Ok(Self {
+            trust,
+            client_certificate: None,
+        })
+    }
+
+    fn with_client_certificate(mut self, certificate: &ClientCertificate) -> Result<Self, TlsError> {
+        self.client_certificate = Some(certificate.clone());
+        Ok(self)
     }
 
     async fn connect(&self, config: &Config, _: bool) -> Result<PgConnection, BoxError> {
@@ -49,10 +60,20 @@ impl Driver for Sqlx {
             return Err("only some connections would use the search_path in PGOPTIONS: move it to `options` in the connection string".into());
         }
         let mut failure: BoxError = "the connection string names no host".into();
-        // Reads the CA file here, because sqlx would skip a certificate that follows a byte order mark.
+        // Reads the files here, because sqlx would skip a PEM block that follows a byte order mark.
         let roots = read_root_pem(trust.as_ref()).await?;
+        let key_pair = read_key_pair(self.client_certificate.as_ref()).await?;
         for url in urls(config, trust.as_ref()) {
-            match connect_to(&url, roots.clone(), config).await {
+            let mut options = parse(&url)?;
+            if let Some(roots) = &roots {
+                options = options.ssl_root_cert_from_pem(roots.clone());
+            }
+            if let Some(pair) = &key_pair {
+                options = options
+                    .ssl_client_cert_from_pem(&pair.chain_pem)
+                    .ssl_client_key_from_pem(&pair.key_pem);
+            }
+            match connect_to(options, config).await {
                 Ok(connection) => return Ok(connection),
                 Err(error) => failure = error,
             }
@@ -124,11 +145,7 @@ fn database_error<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a (dyn Datab
 }
 
 /// Connects to a single host.
-async fn connect_to(url: &str, roots: Option<Vec<u8>>, config: &Config) -> Result<PgConnection, BoxError> {
-    let mut options = parse(url)?;
-    if let Some(roots) = roots {
-        options = options.ssl_root_cert_from_pem(roots);
-    }
+async fn connect_to(options: PgConnectOptions, config: &Config) -> Result<PgConnection, BoxError> {
     let mut connection = match config.get_connect_timeout() {
         Some(within) => {
             let connected = timeout(*within, options.connect()).await;

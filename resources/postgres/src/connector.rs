@@ -7,7 +7,7 @@ use tokio_postgres::config::ChannelBinding;
 use crate::checks::error::ServerError;
 use crate::checks::tables::create;
 use crate::connections::connection_string::ConnectionString;
-use crate::connections::driver::Driver as _;
+use crate::connections::driver::create_driver;
 use crate::connections::sql::{Sql, TokioPostgres};
 use crate::connections::target::{ConnectionError, Target, connect_to_any};
 use crate::manager::ConnectError;
@@ -28,10 +28,11 @@ impl Connector {
         password_file: Option<PathBuf>,
         application: &str,
     ) -> Result<Self, ConnectError> {
-        let ConnectionString { mut config, trust } = ConnectionString::parse(url)?;
+        let settings = ConnectionString::parse(url)?;
+        let driver = create_driver(&settings)?;
+        let mut config = settings.config;
         config.application_name(application);
         let mut target = Target::new(config, None, password_file);
-        let driver = TokioPostgres::new(trust.as_ref())?;
         let first = target.connect_first(&driver).await?;
         target.enable_dead_client_detection(&first).await?;
         Ok(Self { driver, target })

@@ -73,7 +73,7 @@ pub use connections::sql::{Sql, TokioPostgres};
 pub use connections::target::ConnectionError;
 pub use connections::tls::TlsError;
 #[doc(hidden)]
-pub use connections::tls::read_root_pem;
+pub use connections::tls::{read_key_pair, read_root_pem};
 #[doc(hidden)]
 pub use connector::Connector;
 pub use manager::{ConnectError, Postgres, PostgresManager};
@@ -83,4 +83,4 @@ pub use replication::{LogEvent, Replication};
 pub use reservation::{Holds, Reservation, Reservations};
 pub use tokio_postgres;
 pub use unanimo_core::{HoldId, Vote};
-pub use unanimo_participant::database::WrongSetting;
+pub use unanimo_participant::database::{ClientCertificate, ClientCertificateError, WrongSetting};

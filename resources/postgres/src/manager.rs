@@ -19,7 +19,7 @@ use crate::checks::check::{check, check_pooler, check_row_key};
 use crate::checks::error::ServerError;
 use crate::checks::start::StartCheck;
 use crate::connections::connection_string::{ConnectionString, UrlError};
-use crate::connections::driver::Driver;
+use crate::connections::driver::{Driver, create_driver};
 use crate::connections::pool::Pool;
 use crate::connections::sql::TokioPostgres;
 use crate::connections::target::{ConnectionError, Target, with_setup_timeout};
@@ -42,7 +42,7 @@ pub enum ConnectError {
     /// The connection string is wrong.
     #[error(transparent)]
     Url(#[from] UrlError),
-    /// The CA certificates cannot be used.
+    /// The CA certificates or the client certificate cannot be used.
     #[error(transparent)]
     Tls(#[from] TlsError),
     /// The server cannot be reached, or refuses the connection.
@@ -96,16 +96,17 @@ impl<D: Driver> PostgresManager<D> {
         options.operation_timeout = options.operation_timeout.min(MAX_OPERATION_TIMEOUT);
         options.connections = pool_size(options.connections);
         options.finishing_connections = pool_size(options.finishing_connections);
-        let ConnectionString { mut config, trust } = ConnectionString::parse(&options.url)?;
+        let settings = ConnectionString::parse(&options.url)?;
         let mut names = Names {
             cluster: options.cluster.clone(),
             participant: options.participant.clone(),
             incarnation: Incarnation::random(),
             row_key: RowKey::NameAndBucket,
         };
+        let mut config = settings.config.clone();
         config.application_name(names.application());
         let mut target = Target::new(config, options.role.clone(), options.password_file.clone());
-        let own_driver = TokioPostgres::new(trust.as_ref())?;
+        let own_driver = create_driver::<TokioPostgres>(&settings)?;
         let first = target.connect_first(&own_driver).await?;
         if target.is_pooled {
             with_setup_timeout(check_pooler(&first.connection, options.role.as_deref())).await??;
@@ -117,7 +118,7 @@ impl<D: Driver> PostgresManager<D> {
             names.row_key = with_setup_timeout(check_row_key(&first.connection)).await??;
         }
         // Creates the service's driver here, so that an unsupported connection string is reported before the first operation.
-        let driver = D::new(trust.as_ref())?;
+        let driver = create_driver::<D>(&settings)?;
         let checks_client = target.enable_dead_client_detection(&first).await?;
         // The first connection is not reused, because it lacks dead-client detection: if this machine failed, its session would stay for
         // hours.

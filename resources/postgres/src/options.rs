@@ -10,13 +10,16 @@ use unanimo_participant::{ClusterId, ParticipantId, ParticipantOptions};
 #[derive(Clone)]
 pub struct PostgresOptions {
     /// The connection string, as libpq takes it: `postgres://user:password@host:port/database?sslmode=…`, or
-    /// `host=… user=…`. Settings that `tokio-postgres` lacks are refused, such as `sslcert`, `sslkey`, `gssencmode` and
+    /// `host=… user=…`. Settings that `tokio-postgres` lacks are refused, such as `sslpassword`, `gssencmode` and
     /// `client_encoding`.
     ///
     /// A server on another machine needs a certificate for its host name (`sslmode=verify-full`), from an issuer that the operating
     /// system trusts, or one in the file `sslrootcert`, which is read for each new connection. The other values of `sslmode` have the same
     /// meaning as in libpq: `require` checks the certificate only if there is an `sslrootcert`, `verify-ca` needs that file, and
     /// `sslrootcert=system` needs `verify-full`. With sqlx, each mode that checks the issuer also checks the host name.
+    ///
+    /// `sslcert` and `sslkey` name the PEM files of a client certificate and its unencrypted key, which are read for each new connection.
+    /// Without `sslkey` the key is in the certificate's file. With `sslcert` the default is `verify-full` for a local server, too.
     pub url: String,
     /// The participant's cluster. Prepared transactions name the cluster and the participant, so several participants may share a database.
     pub cluster: ClusterId,

@@ -3,4 +3,5 @@
 pub(super) mod host_addresses;
 pub(super) mod idle_connections;
 pub(super) mod lockout;
+pub(super) mod tls_errors;
 pub(super) mod trust_cache;

@@ -62,14 +62,6 @@ impl<T: Clone + Send + 'static> TrustCache<T> {
     }
 }
 
-/// Whether a login's error shows that no trusted CA has issued the server's certificate. Looks at the text, because drivers wrap the error
-/// of rustls in types that hide it. A trusted CA with the issuer's name, but another key, causes `BadSignature`.
-pub fn has_unknown_issuer(error: &str) -> bool {
-    ["UnknownIssuer", "BadSignature"]
-        .iter()
-        .any(|cause| error.contains(&format!("invalid peer certificate: {cause}")))
-}
-
 #[cfg(test)]
 mod tests {
     use std::convert::Infallible;

@@ -12,6 +12,7 @@ use unanimo_core::access::{Principal, Role};
 use unanimo_core::{ClusterId, Timestamp};
 
 use super::files::{CredentialsError, Files};
+use super::pem::check_key;
 use super::revocation_list::RevocationList;
 use super::verifier::{Side, Verifier};
 use crate::certificate::{Certificate, RoleTable};
@@ -42,9 +43,7 @@ impl TlsConfig {
     ) -> Result<Self, CredentialsError> {
         let provider = provider()?;
         let (chain, key) = (files.chain()?, files.key()?);
-        if provider.key_provider.load_private_key(key.clone_key()).is_err() {
-            return Err(files.bad_key("it is malformed or of an unsupported type; use ECDSA P-256 or P-384, Ed25519, or RSA of 2048 to 4096 bits"));
-        }
+        check_key(&key, &provider).map_err(|problem| files.bad_key(problem))?;
         let own = Certificate::from_der(&chain[0]).map_err(|error| files.bad_certificate(error))?;
         let roles = match roles {
             Some(roles) => roles.clone(),

@@ -5,12 +5,11 @@ use std::io;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
-use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use sha2::{Digest as _, Sha256};
 use thiserror::Error;
-use unanimo_core::normalize_pem;
 
+use super::pem;
 use crate::certificate::BadEntry;
 
 /// File with the certificates of the trusted authorities.
@@ -21,8 +20,6 @@ const CERTIFICATE: &str = "tls.crt";
 const KEY: &str = "tls.key";
 /// The world-readable bit of a file mode.
 const READABLE_BY_ALL: u32 = 0o004;
-/// Maximum size of a file.
-const MAX_BYTES: u64 = 1024 * 1024;
 
 /// Certificates that cannot be used.
 #[derive(Debug, Error)]
@@ -121,15 +118,7 @@ impl Files {
                 "every user of this machine can read the private key; restrict it with chmod o-r"
             );
         }
-        // Drops the library's error, which could quote the private key.
-        PrivateKeyDer::from_pem_slice(&normalize_pem(&self.key)).map_err(|_| {
-            // An encrypted key has "ENCRYPTED" in its PEM label (PKCS #8), or in a header (older formats).
-            if String::from_utf8_lossy(&self.key).contains("ENCRYPTED") {
-                self.bad_key("it is encrypted; remove the passphrase with `openssl pkey`")
-            } else {
-                self.bad_key("it has no private key in PEM")
-            }
-        })
+        pem::parse_key(&self.key).map_err(|problem| self.bad_key(problem))
     }
 
     fn certificates(
@@ -137,12 +126,7 @@ impl Files {
         name: &str,
         content: &[u8],
     ) -> Result<Vec<CertificateDer<'static>>, CredentialsError> {
-        let content = normalize_pem(content);
-        let certificates = CertificateDer::pem_slice_iter(&content).collect::<Result<Vec<_>, _>>();
-        match certificates {
-            Ok(certificates) if !certificates.is_empty() => Ok(certificates),
-            _ => Err(self.unusable(name, "it has no certificate in PEM")),
-        }
+        pem::parse_certificates(content).map_err(|problem| self.unusable(name, problem))
     }
 
     pub(super) fn bad_key(&self, problem: impl ToString) -> CredentialsError {
@@ -164,16 +148,7 @@ impl Files {
 
 fn read(folder: &Path, name: &str) -> Result<Vec<u8>, CredentialsError> {
     let file = folder.join(name);
-    let read = || {
-        let bytes = fs::metadata(&file)?.len();
-        if bytes > MAX_BYTES {
-            return Err(io::Error::other(format!(
-                "it has {bytes} bytes, the limit is {MAX_BYTES}"
-            )));
-        }
-        fs::read(&file)
-    };
-    read().map_err(|source| CredentialsError::Unreadable { file, source })
+    pem::read(&file).map_err(|source| CredentialsError::Unreadable { file, source })
 }
 
 fn is_readable_by_all(file: &Path) -> bool {

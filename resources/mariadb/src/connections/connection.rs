@@ -10,10 +10,14 @@ use futures::FutureExt as _;
 use mysql_async::prelude::Queryable as _;
 use mysql_async::{Conn, DriverError, Opts, OptsBuilder, SslOpts};
 use thiserror::Error;
+use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 use unanimo_core::{error_chain, normalize_pem, trim_secret};
-use unanimo_participant::database::{HostAddresses, TrustCache, has_unknown_issuer, panic_text};
+use unanimo_participant::database::{
+    ClientCertificate, HostAddresses, TrustCache, explain_certificate_error, panic_text,
+};
 
+use super::client_certificate::read_identity;
 use super::tls::with_system_roots;
 use crate::names::{LOCKS, Names};
 
@@ -65,6 +69,8 @@ pub(crate) struct Target {
     issuers: Option<PathBuf>,
     /// The TLS settings, if they use the system trust store. `opts` then has none.
     system_trust: Option<TrustCache<SslOpts>>,
+    /// Read for each connection, like `issuers`. None without TLS.
+    client_certificate: Option<ClientCertificate>,
     /// Read for each connection, so that a changed password needs no restart.
     password_file: Option<PathBuf>,
 }
@@ -74,8 +80,10 @@ impl Target {
         opts: Opts,
         mut tls: Option<SslOpts>,
         issuers: Option<PathBuf>,
+        client_certificate: Option<ClientCertificate>,
         password_file: Option<PathBuf>,
     ) -> Self {
+        let client_certificate = client_certificate.filter(|_| tls.is_some());
         let system_trust = tls.take_if(|tls| issuers.is_none() && !tls.accept_invalid_certs());
         // Without a cache the driver would leave each prepared statement open at the server.
         let cached_statements = opts.stmt_cache_size().max(CACHED_STATEMENTS);
@@ -92,6 +100,7 @@ impl Target {
             opts: opts.into(),
             issuers,
             system_trust: system_trust.map(TrustCache::new),
+            client_certificate,
             password_file,
         }
     }
@@ -106,14 +115,7 @@ impl Target {
             })?;
             opts = opts.pass(Some(trim_secret(&password)));
         }
-        if let (Some(file), Some(tls)) = (&self.issuers, self.opts.ssl_opts()) {
-            let content = tokio::fs::read(file).await.map_err(mysql_async::Error::from)?;
-            let tls = tls.clone().with_root_certs(vec![normalize_pem(&content).into()]);
-            opts = opts.ssl_opts(Some(tls));
-        }
-        if let Some(cache) = &self.system_trust {
-            opts = opts.ssl_opts(Some(cache.get(with_system_roots).await));
-        }
+        let opts = opts.ssl_opts(self.current_tls().await?);
         if self.opts.socket().is_some() {
             return log_in(opts).await;
         }
@@ -125,6 +127,27 @@ impl Target {
         // A server's refusal ends the attempts, because the next address may be another server, which lacks this one's locks.
         let is_refusal = |error: &_| matches!(error, ConnectionError::Server(mysql_async::Error::Server(_)));
         addresses.connect(log_in_at, is_refusal).await
+    }
+
+    /// The TLS settings, with the current content of their files.
+    async fn current_tls(&self) -> Result<Option<SslOpts>, mysql_async::Error> {
+        let mut tls = match (&self.system_trust, self.opts.ssl_opts()) {
+            (Some(cache), _) => cache.get(with_system_roots).await,
+            (None, Some(tls)) => tls.clone(),
+            (None, None) => return Ok(None),
+        };
+        if let Some(file) = &self.issuers {
+            let content = tokio::fs::read(file).await?;
+            tls = tls.with_root_certs(vec![normalize_pem(&content).into()]);
+        }
+        if let Some(files) = self.client_certificate.clone() {
+            let read = spawn_blocking(move || read_identity(&files))
+                .await
+                .map_err(io::Error::from)?;
+            let identity = read.map_err(|error| mysql_async::Error::Other(error.into()))?;
+            tls = tls.with_client_identity(Some(identity));
+        }
+        Ok(Some(tls))
     }
 
     /// Opens a connection, and runs the statement that sets its session's variables.
@@ -162,17 +185,19 @@ async fn log_in(opts: OptsBuilder) -> Result<Conn, ConnectionError> {
         .map_err(|_| ConnectionError::TimedOut)?
 }
 
-/// Adds the remedy to the errors that the default of verified TLS causes with a new server.
+/// Adds the remedy to common errors of TLS.
 fn explain_tls_error(error: mysql_async::Error) -> mysql_async::Error {
     let text = error_chain(&error);
     let explained = match error {
         mysql_async::Error::Driver(DriverError::NoClientSslFlagFromServer) => {
-            "the server does not support TLS. Enable it (ssl_cert, ssl_key). Or set require_ssl=false in the connection string: then \
-             anyone on the network path can read and change all data, and impersonate the server"
+            "the server does not support TLS. Enable it in the server's configuration (ssl_cert, ssl_key). Or set require_ssl=false in the \
+             connection string: then anyone on the network path can read and change all data, and impersonate the server"
                 .to_owned()
         }
-        _ if has_unknown_issuer(&text) => format!("{text}; name the CA that issued the server's certificate in the option `issuers`"),
-        error => return error,
+        error => match explain_certificate_error(&text, "the option `issuers`") {
+            Some(explained) => explained,
+            None => return error,
+        },
     };
     mysql_async::Error::Other(explained.into())
 }

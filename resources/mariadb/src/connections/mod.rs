@@ -1,6 +1,7 @@
 //! Connections to the server: TLS, pools, open SQL transactions, and the classification of errors.
 
 pub(crate) mod checked;
+pub(crate) mod client_certificate;
 pub(crate) mod connection;
 pub(crate) mod deadline;
 pub(crate) mod failure;

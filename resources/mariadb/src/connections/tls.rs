@@ -9,6 +9,7 @@ use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 use thiserror::Error;
 use unanimo_core::normalize_pem;
+use unanimo_participant::database::{ClientCertificate, ClientCertificateError};
 
 /// The TLS settings are unusable.
 #[derive(Debug, Error)]
@@ -36,17 +37,30 @@ pub enum TlsError {
          MariaDbOptions::issuers"
     )]
     AnyPublicCertificate,
+    /// The client certificate in `ssl_cert` and `ssl_key` cannot be used.
+    #[error(transparent)]
+    ClientCertificate(#[from] ClientCertificateError),
 }
 
 /// TLS settings for these options; none without TLS.
-pub(crate) fn tls(opts: &Opts, url: &str, issuers: Option<&Path>) -> Result<Option<SslOpts>, TlsError> {
+pub(crate) fn tls(
+    opts: &Opts,
+    url: &str,
+    issuers: Option<&Path>,
+    client_certificate: Option<&ClientCertificate>,
+) -> Result<Option<SslOpts>, TlsError> {
     let settings = url.rsplit_once('?').map_or("", |(_, settings)| settings);
     let has = |wanted| settings.split('&').any(|setting| setting == wanted);
     let is_switched_off = has("require_ssl=false");
     let chosen = opts.ssl_opts().cloned();
     // Other machines cannot read the traffic of the loopback interface.
-    if opts.socket().is_some() || is_switched_off || (chosen.is_none() && is_local(opts.ip_or_hostname())) {
+    let is_needed = chosen.is_some() || client_certificate.is_some() || !is_local(opts.ip_or_hostname());
+    if opts.socket().is_some() || is_switched_off || !is_needed {
         return Ok(None);
+    }
+    if let Some(files) = client_certificate {
+        // `Target::connect` adds the certificate.
+        files.read(&ring())?;
     }
     // The driver uses the process's default cryptographic provider, and panics if several are compiled in and none is the default. This
     // call fails harmlessly if a default is already set.
@@ -79,7 +93,7 @@ pub(crate) fn tls(opts: &Opts, url: &str, issuers: Option<&Path>) -> Result<Opti
     deprecated,
     reason = "ring has no post-quantum key exchange, and neither do MariaDB's usual servers"
 )]
-fn ring() -> CryptoProvider {
+pub(super) fn ring() -> CryptoProvider {
     rustls::crypto::ring::default_provider()
 }
 
@@ -131,7 +145,7 @@ mod tests {
         let checks = |url: &str| {
             let opts = Opts::from_url(url).unwrap();
             // The file is invalid, which is an error only if TLS is used.
-            tls(&opts, url, Some(file.path())).is_err()
+            tls(&opts, url, Some(file.path()), None).is_err()
         };
         for (url, expected) in [
             ("mysql://a:b@db.example/shop", true),
@@ -163,7 +177,7 @@ mod tests {
             ("?require_ssl=true&verify_identity=false", (true, false)),
         ] {
             let url = format!("mysql://a:b@db.example/shop{settings}");
-            let chosen = tls(&Opts::from_url(&url).unwrap(), &url, Some(file.path()))
+            let chosen = tls(&Opts::from_url(&url).unwrap(), &url, Some(file.path()), None)
                 .unwrap()
                 .unwrap();
             let skipped = (chosen.skip_domain_validation(), chosen.accept_invalid_certs());
@@ -174,14 +188,16 @@ mod tests {
     #[test]
     fn the_systems_issuers_need_a_check_of_the_name() {
         let url = "mysql://a:b@db.example/shop?verify_identity=false";
-        let refused = tls(&Opts::from_url(url).unwrap(), url, None);
+        let refused = tls(&Opts::from_url(url).unwrap(), url, None, None);
         assert!(matches!(refused, Err(TlsError::AnyPublicCertificate)));
     }
 
     #[test]
     fn an_unchecked_certificate_needs_no_system_trust_store() {
         let url = "mysql://a:b@db.example/shop?verify_ca=false";
-        let chosen = tls(&Opts::from_url(url).unwrap(), url, None).unwrap().unwrap();
+        let chosen = tls(&Opts::from_url(url).unwrap(), url, None, None)
+            .unwrap()
+            .unwrap();
         assert!(chosen.root_certs().is_empty());
         assert!(!chosen.disable_built_in_roots());
     }

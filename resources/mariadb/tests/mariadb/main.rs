@@ -7,6 +7,7 @@ mod all_rules;
 #[path = "../../../postgres/tests/postgres/binding_rules.rs"]
 mod binding_rules;
 mod bindings;
+mod client_certificates;
 mod cluster;
 mod crashes;
 mod dropped_statements;

@@ -11,6 +11,8 @@ mod absent_standby;
 mod all_rules;
 #[path = "../../../postgres/tests/postgres/cancelled_waits.rs"]
 mod cancelled_waits;
+#[path = "../../../postgres/tests/postgres/client_certificates.rs"]
+mod client_certificates;
 #[path = "../../../postgres/tests/postgres/cluster.rs"]
 mod cluster;
 mod copy;

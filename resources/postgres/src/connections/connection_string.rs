@@ -1,5 +1,5 @@
-//! Parses connection strings like libpq, but the default `sslmode` is `verify-full`, or `disable` if all hosts are local.
-//! `tokio-postgres` does most of the parsing, but lacks the TLS settings for certificates.
+//! Parses connection strings like libpq, but the default `sslmode` is `verify-full`, or `disable` if all hosts are local and there is
+//! no `sslcert`. `tokio-postgres` does most of the parsing, but lacks the TLS settings for certificates.
 
 use std::path::PathBuf;
 
@@ -8,6 +8,7 @@ use thiserror::Error;
 use tokio_postgres::Config;
 use tokio_postgres::config::{Host, SslMode};
 use unanimo_core::error_chain;
+use unanimo_participant::database::{ClientCertificate, ClientCertificateError};
 
 /// A connection string that cannot be used.
 #[derive(Debug, Error)]
@@ -37,6 +38,9 @@ pub enum UrlError {
         /// What the connection string gives for `sslmode`.
         value: String,
     },
+    /// `sslcert` or `sslkey` is invalid.
+    #[error(transparent)]
+    ClientCertificate(#[from] ClientCertificateError),
 }
 
 /// The checks of a server's certificate.
@@ -65,6 +69,8 @@ pub(crate) struct ConnectionString {
     pub(crate) config: Config,
     /// The checks of the server's certificate. None without TLS.
     pub(crate) trust: Option<Trust>,
+    /// None without TLS.
+    pub(crate) client_certificate: Option<ClientCertificate>,
 }
 
 impl ConnectionString {
@@ -91,13 +97,14 @@ impl ConnectionString {
             None | Some("system") => Roots::System,
             Some(file) => Roots::File(file.into()),
         };
+        let client_certificate = ClientCertificate::from_settings(value("sslcert"), value("sslkey"))?;
         // Unix sockets do not use TLS. An address in `hostaddr` replaces the host.
         let is_unix = |host: &Host| matches!(host, Host::Unix(_));
         let is_socket = config.get_hostaddrs().is_empty() && config.get_hosts().iter().all(is_unix);
         let (mode, trust) = match value("sslmode") {
             _ if is_socket => (SslMode::Disable, None),
             // Other machines cannot read the traffic of the loopback interface.
-            None if is_local(&config) => (SslMode::Disable, None),
+            None if is_local(&config) && client_certificate.is_none() => (SslMode::Disable, None),
             None | Some("verify-full") => (SslMode::Require, Some(Trust::IssuerAndName(roots))),
             // Like libpq, refuses the system's CA certificates in modes that do not check the host name.
             Some(value @ ("verify-ca" | "require" | "prefer" | "allow" | "disable"))
@@ -118,7 +125,12 @@ impl ConnectionString {
             }
         };
         config.ssl_mode(mode);
-        Ok(Self { config, trust })
+        let client_certificate = client_certificate.filter(|_| trust.is_some());
+        Ok(Self {
+            config,
+            trust,
+            client_certificate,
+        })
     }
 }
 
@@ -181,7 +193,7 @@ fn is_local(config: &Config) -> bool {
 }
 
 fn is_tls_setting(name: &str) -> bool {
-    ["sslmode", "sslrootcert"].contains(&name)
+    ["sslmode", "sslrootcert", "sslcert", "sslkey"].contains(&name)
 }
 
 /// The setting in the syntax of `tokio-postgres`, if that differs from libpq's.
@@ -377,6 +389,29 @@ mod tests {
     }
 
     #[test]
+    fn a_client_certificate_enables_tls_unless_the_string_rules_it_out() {
+        let files = ClientCertificate::from_settings(Some("/a b.crt"), Some("/b.key")).unwrap();
+        for (text, uses_tls) in [
+            (
+                "postgres://a@localhost/shop?sslcert=/a%20b.crt&sslkey=/b.key",
+                true,
+            ),
+            ("host=db sslcert='/a b.crt' sslkey=/b.key", true),
+            ("host=db sslcert='/a b.crt' sslkey=/b.key sslmode=disable", false),
+            ("host=/run/postgresql sslcert='/a b.crt' sslkey=/b.key", false),
+        ] {
+            let parsed = ConnectionString::parse(text).unwrap();
+            let verified = Trust::IssuerAndName(Roots::System);
+            assert_eq!(parsed.trust, uses_tls.then_some(verified), "{text}");
+            assert_eq!(
+                parsed.client_certificate,
+                files.clone().filter(|_| uses_tls),
+                "{text}"
+            );
+        }
+    }
+
+    #[test]
     fn a_value_that_resembles_a_url_does_not_hide_sslmode() {
         for text in [
             "host=localhost password=a://b sslmode=require",
@@ -390,7 +425,7 @@ mod tests {
     fn a_multi_host_string_yields_one_url_per_host() {
         let text = "host=db1,db2 port=5433,5434 user='a b' password='it\\'s & more' dbname=shop options='-c a=b' \
                     sslrootcert='/a b.pem'";
-        let ConnectionString { config, trust } = ConnectionString::parse(text).unwrap();
+        let ConnectionString { config, trust, .. } = ConnectionString::parse(text).unwrap();
         let urls = urls(&config, trust.as_ref());
         for (url, (host, port)) in urls.iter().zip([("db1", 5433), ("db2", 5434)]) {
             let one = ConnectionString::parse(url).unwrap();

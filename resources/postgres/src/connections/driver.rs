@@ -5,8 +5,9 @@ use std::error::Error;
 
 use tokio_postgres::Config;
 use unanimo_participant::TransactionId;
+use unanimo_participant::database::ClientCertificate;
 
-use super::connection_string::Trust;
+use super::connection_string::{ConnectionString, Trust};
 use super::tls::TlsError;
 
 /// Any error.
@@ -32,6 +33,15 @@ pub trait Driver: Sized + Send + Sync + 'static {
     ///
     /// The CA certificates cannot be used.
     fn new(trust: Option<&Trust>) -> Result<Self, TlsError>;
+
+    /// Makes the driver present this certificate, which it reads for each new connection.
+    ///
+    /// # Errors
+    ///
+    /// The files cannot be used. The default implementation refuses every certificate.
+    fn with_client_certificate(self, _certificate: &ClientCertificate) -> Result<Self, TlsError> {
+        Err(TlsError::NoClientCertificates)
+    }
 
     /// Connects to the first host of the connection string that satisfies its `target_session_attrs`. With `is_pooled`, a connection
     /// pooler may run each transaction in another session of the server, which lacks earlier prepared statements.
@@ -84,6 +94,15 @@ pub trait Driver: Sized + Send + Sync + 'static {
     /// library asks the server, which costs a round trip.
     fn has_written(_connection: &Self::Connection) -> bool {
         false
+    }
+}
+
+/// A driver with the TLS settings of a connection string.
+pub(crate) fn create_driver<D: Driver>(settings: &ConnectionString) -> Result<D, TlsError> {
+    let driver = D::new(settings.trust.as_ref())?;
+    match &settings.client_certificate {
+        Some(certificate) => driver.with_client_certificate(certificate),
+        None => Ok(driver),
     }
 }
 

@@ -10,6 +10,7 @@ use tokio_postgres::{Client, Config, Error, Row, SimpleQueryRow, Statement};
 use tokio_postgres_rustls::MakeRustlsConnect;
 use unanimo_core::Timestamp;
 use unanimo_participant::TransactionId;
+use unanimo_participant::database::ClientCertificate;
 
 use super::connection::{Connection, Rows, column};
 use super::connection_string::Trust;
@@ -171,6 +172,13 @@ impl Driver for TokioPostgres {
     fn new(trust: Option<&Trust>) -> Result<Self, TlsError> {
         let tls = trust.map(Tls::new).transpose()?;
         Ok(Self { tls })
+    }
+
+    fn with_client_certificate(self, certificate: &ClientCertificate) -> Result<Self, TlsError> {
+        let tls = self.tls.map(|tls| tls.with_client_certificate(certificate));
+        Ok(Self {
+            tls: tls.transpose()?,
+        })
     }
 
     async fn connect(&self, config: &Config, is_pooled: bool) -> Result<Sql, BoxError> {

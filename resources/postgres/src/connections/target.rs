@@ -11,7 +11,7 @@ use tokio_postgres::Config;
 use tokio_postgres::config::{Host, LoadBalanceHosts, TargetSessionAttrs};
 use tokio_postgres::error::SqlState;
 use unanimo_core::{error_chain, trim_secret};
-use unanimo_participant::database::{HostAddresses, has_unknown_issuer};
+use unanimo_participant::database::{HostAddresses, explain_certificate_error};
 
 use super::driver::{BoxError, Cause, Driver};
 use super::hosts::{count_hosts, first_success, host_name, split_hosts};
@@ -335,7 +335,11 @@ async fn log_in<C>(
     connected.map_err(|error| match unsupported_certificate(&error) {
         Some(kind) => ConnectionError::UnsupportedCertificate { kind },
         None if lacks_tls(&error) => ConnectionError::WithoutTls,
-        None => explain_unknown_issuer(error).into(),
+        None => {
+            let ca_setting = "the connection string: sslrootcert=/path/root.pem";
+            let explained = explain_certificate_error(&error_chain(&*error), ca_setting);
+            explained.map_or(error, BoxError::from).into()
+        }
     })
 }
 
@@ -379,15 +383,6 @@ fn unsupported_certificate(error: &BoxError) -> Option<&'static str> {
     kinds
         .into_iter()
         .find_map(|(name, kind)| text.contains(name).then_some(kind))
-}
-
-/// Adds the remedy if no trusted CA has issued the server's certificate, as with the private CAs of most managed servers.
-fn explain_unknown_issuer(error: BoxError) -> BoxError {
-    let text = error_chain(&*error);
-    match has_unknown_issuer(&text) {
-        true => format!("{text}; name the CA that issued the server's certificate in the connection string: sslrootcert=/path/root.pem").into(),
-        false => error,
-    }
 }
 
 /// Whether a pooler has refused an option. PgBouncer does so, unless it is configured to ignore the option.

@@ -1,4 +1,4 @@
-//! TLS to the server, and the checks of its certificate.
+//! TLS to the server: the checks of its certificate, and the client's certificate.
 
 use std::error::Error as StdError;
 use std::fmt;
@@ -13,13 +13,14 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::VerifierBuilderError;
 use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
 use thiserror::Error;
+use tokio::task::spawn_blocking;
 use tokio_postgres_rustls::MakeRustlsConnect;
 use unanimo_core::normalize_pem;
-use unanimo_participant::database::TrustCache;
+use unanimo_participant::database::{ClientCertificate, ClientCertificateError, KeyPair, TrustCache};
 
 use super::connection_string::{Roots, Trust};
 
-/// The trusted issuers cannot be used.
+/// The trusted issuers or the client certificate cannot be used.
 #[derive(Debug, Error)]
 pub enum TlsError {
     /// The file in `sslrootcert` cannot be read, or has no certificate.
@@ -39,6 +40,12 @@ pub enum TlsError {
         /// Why none could be loaded from the system.
         reason: String,
     },
+    /// A file in `sslcert` or `sslkey` cannot be used.
+    #[error(transparent)]
+    ClientCertificate(#[from] ClientCertificateError),
+    /// The service's driver does not implement [`Driver::with_client_certificate`](crate::Driver::with_client_certificate).
+    #[error("the driver does not support client certificates: remove sslcert from the connection string")]
+    NoClientCertificates,
     /// The certificates cannot be used.
     #[error(transparent)]
     Verifier(#[from] VerifierBuilderError),
@@ -56,62 +63,92 @@ fn provider() -> CryptoProvider {
     rustls::crypto::ring::default_provider()
 }
 
-/// The TLS client configuration, by the source of its trusted issuers.
-pub(crate) enum Tls {
-    NoIssuers(MakeRustlsConnect),
+/// The TLS client configuration. Each new connection rereads its files, so that certificate rotation needs no restart.
+pub(crate) struct Tls {
+    issuers: Issuers,
+    client_certificate: Option<ClientCertificate>,
+}
+
+/// The source of the trusted issuers.
+enum Issuers {
+    Anyone(Arc<Verifier>),
     File(Trust),
-    System(Trust, TrustCache<MakeRustlsConnect>),
+    System(Trust, TrustCache<Arc<Verifier>>),
 }
 
 impl Tls {
     pub(crate) fn new(trust: &Trust) -> Result<Self, TlsError> {
-        let connector = connector(trust)?;
-        Ok(match trust {
-            Trust::Anyone => Self::NoIssuers(connector),
+        let verifier = Verifier::new(trust)?;
+        let issuers = match trust {
+            Trust::Anyone => Issuers::Anyone(verifier),
             Trust::Issuer(roots) | Trust::IssuerAndName(roots) => match roots {
-                Roots::File(_) => Self::File(trust.clone()),
-                Roots::System => Self::System(trust.clone(), TrustCache::new(connector)),
+                Roots::File(_) => Issuers::File(trust.clone()),
+                Roots::System => Issuers::System(trust.clone(), TrustCache::new(verifier)),
             },
+        };
+        Ok(Self {
+            issuers,
+            client_certificate: None,
         })
     }
 
-    /// TLS for a new connection. Rereads the trusted issuers, so that certificate rotation needs no restart.
+    pub(crate) fn with_client_certificate(
+        mut self,
+        certificate: &ClientCertificate,
+    ) -> Result<Self, TlsError> {
+        certificate.read(&provider())?;
+        self.client_certificate = Some(certificate.clone());
+        Ok(self)
+    }
+
+    /// TLS for a new connection.
     pub(crate) async fn connector(&self) -> Result<MakeRustlsConnect, Box<dyn StdError + Send + Sync>> {
+        let verifier = self.issuers.verifier().await?;
+        let builder = ClientConfig::builder_with_provider(Arc::clone(&verifier.provider))
+            .with_safe_default_protocol_versions()?
+            .dangerous()
+            .with_custom_certificate_verifier(verifier);
+        let mut config = match read_key_pair(self.client_certificate.as_ref()).await? {
+            Some(pair) => builder.with_client_auth_cert(pair.chain, pair.key)?,
+            None => builder.with_no_client_auth(),
+        };
+        // With `sslnegotiation=direct` the server refuses a client that does not name the protocol.
+        config.alpn_protocols = vec![b"postgresql".to_vec()];
+        Ok(MakeRustlsConnect::new(config))
+    }
+}
+
+impl Issuers {
+    async fn verifier(&self) -> Result<Arc<Verifier>, Box<dyn StdError + Send + Sync>> {
         match self {
-            Self::NoIssuers(connector) => Ok(connector.clone()),
+            Self::Anyone(verifier) => Ok(Arc::clone(verifier)),
             Self::File(trust) => {
                 let trust = trust.clone();
                 // Runs on a blocking thread, because the disk may stall.
-                Ok(tokio::task::spawn_blocking(move || connector(&trust)).await??)
+                Ok(spawn_blocking(move || Verifier::new(&trust)).await??)
             }
             Self::System(trust, cache) => {
                 let trust = trust.clone();
-                Ok(cache.get(move |_| connector(&trust)).await)
+                Ok(cache.get(move |_| Verifier::new(&trust)).await)
             }
         }
     }
 }
 
-/// Builds a TLS connector that verifies servers according to `trust`.
-fn connector(trust: &Trust) -> Result<MakeRustlsConnect, TlsError> {
-    let provider = Arc::new(provider());
-    let check = match trust {
-        Trust::Anyone => Check::Nothing,
-        Trust::Issuer(roots) => Check::Issuer(verifier(roots, &provider)?),
-        Trust::IssuerAndName(roots) => Check::IssuerAndName(verifier(roots, &provider)?),
+/// The current content of a client certificate's files.
+///
+/// # Errors
+///
+/// A file cannot be used.
+pub async fn read_key_pair(
+    certificate: Option<&ClientCertificate>,
+) -> Result<Option<KeyPair>, Box<dyn StdError + Send + Sync>> {
+    let Some(certificate) = certificate.cloned() else {
+        return Ok(None);
     };
-    let verifier = Verifier {
-        check,
-        provider: Arc::clone(&provider),
-    };
-    let mut config = ClientConfig::builder_with_provider(provider)
-        .with_safe_default_protocol_versions()?
-        .dangerous()
-        .with_custom_certificate_verifier(Arc::new(verifier))
-        .with_no_client_auth();
-    // With `sslnegotiation=direct` the server refuses a client that does not name the protocol.
-    config.alpn_protocols = vec![b"postgresql".to_vec()];
-    Ok(MakeRustlsConnect::new(config))
+    Ok(Some(
+        spawn_blocking(move || certificate.read(&provider())).await??,
+    ))
 }
 
 /// The normalized content of the CA file in `trust`, if it names one, for drivers that have their own TLS.
@@ -128,7 +165,7 @@ pub async fn read_root_pem(
     let file = file.clone();
     // Parses the content here, because sqlx would print all of a malformed file in its error, including a private key.
     let read = move || add_root_file(&mut RootCertStore::empty(), &file);
-    Ok(Some(tokio::task::spawn_blocking(read).await??))
+    Ok(Some(spawn_blocking(read).await??))
 }
 
 /// Adds the certificates of a CA file to an empty store, and returns the file's normalized content.
@@ -151,7 +188,7 @@ fn add_root_file(store: &mut RootCertStore, file: &Path) -> Result<Vec<u8>, TlsE
     Ok(content)
 }
 
-fn verifier(roots: &Roots, provider: &Arc<CryptoProvider>) -> Result<Arc<WebPkiServerVerifier>, TlsError> {
+fn web_pki(roots: &Roots, provider: &Arc<CryptoProvider>) -> Result<Arc<WebPkiServerVerifier>, TlsError> {
     let mut store = RootCertStore::empty();
     match roots {
         Roots::File(file) => {
@@ -183,6 +220,19 @@ enum Check {
 struct Verifier {
     check: Check,
     provider: Arc<CryptoProvider>,
+}
+
+impl Verifier {
+    /// Reads the trusted issuers. Blocks.
+    fn new(trust: &Trust) -> Result<Arc<Self>, TlsError> {
+        let provider = Arc::new(provider());
+        let check = match trust {
+            Trust::Anyone => Check::Nothing,
+            Trust::Issuer(roots) => Check::Issuer(web_pki(roots, &provider)?),
+            Trust::IssuerAndName(roots) => Check::IssuerAndName(web_pki(roots, &provider)?),
+        };
+        Ok(Arc::new(Self { check, provider }))
+    }
 }
 
 impl fmt::Debug for Verifier {

@@ -9,6 +9,7 @@
 // These modules run with every driver. The test harness starts tests in alphabetical order, so the module with the slowest tests is named
 // to sort first.
 mod all_rules;
+mod client_certificates;
 mod cluster;
 mod early_records;
 mod guards;
