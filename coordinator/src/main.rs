@@ -39,7 +39,7 @@ struct Identity {
 }
 
 impl Identity {
-    /// Refuses `--certificates` and `--roles` for a command that would ignore them.
+    /// Refuses `--certificates` for a command that calls no coordinator. `config` and `messages` also refuse `--roles`.
     fn check_accepted_by(&self, command: &Command) -> Result<(), &'static str> {
         let has_certificates = self.certificates.is_some();
         match command {

@@ -95,10 +95,10 @@ struct Run {
 
 impl Run {
     fn new(plan: Plan, notes: Notes) -> Result<Self, unanimo_table::TableError> {
-        let mut sim = testbed::network(&plan);
+        let mut sim = testbed::build_network(&plan);
         notes.trace("", format!("{plan:?}"));
         let plan = Arc::new(plan);
-        let machines = testbed::machines(&plan, &notes)?;
+        let machines = testbed::build_machines(&plan, &notes)?;
         let journal = |name: &String| machines[name].journal.clone();
         let decided = DecisionObserver::new(
             notes.clone(),

@@ -26,7 +26,7 @@ const MAX_DURATION: Duration = Duration::from_secs(300);
 const TICK: Duration = Duration::from_millis(1);
 
 /// The simulated network, without hosts.
-pub(super) fn network(plan: &Plan) -> Sim<'static> {
+pub(super) fn build_network(plan: &Plan) -> Sim<'static> {
     turmoil::Builder::new()
         .rng_seed(SeededRng::new(plan.seed, "network").number())
         .epoch(SystemTime::UNIX_EPOCH + EPOCH)
@@ -40,7 +40,7 @@ pub(super) fn network(plan: &Plan) -> Sim<'static> {
 }
 
 /// The machines of coordinators and participants.
-pub(super) fn machines(
+pub(super) fn build_machines(
     plan: &Plan,
     notes: &Notes,
 ) -> Result<BTreeMap<String, Machine>, unanimo_table::TableError> {

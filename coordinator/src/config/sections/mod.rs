@@ -1,4 +1,4 @@
-//! The sections of the configuration file. Each module has the keys, defaults and checks of one section, and reads no other section.
+//! The sections of the configuration file, and its TLS keys. Each module has its own defaults and checks, and reads no other section.
 
 pub(super) mod limits;
 pub(super) mod raft;

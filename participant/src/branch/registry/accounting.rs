@@ -20,7 +20,7 @@ pub(super) struct BranchAccounting {
 /// How a branch was counted before an input.
 pub(super) struct CountedState {
     was_in_flight: bool,
-    was_in_doubt: Option<Timestamp>,
+    in_doubt_since: Option<Timestamp>,
     was_finished: bool,
 }
 
@@ -29,7 +29,7 @@ impl CountedState {
     pub(super) fn of(entry: &Entry, reserved: bool) -> Self {
         Self {
             was_in_flight: reserved || entry.branch.is_in_flight(),
-            was_in_doubt: entry.prepared_at(),
+            in_doubt_since: entry.prepared_at(),
             was_finished: entry.branch.is_finished(),
         }
     }
@@ -53,7 +53,7 @@ impl BranchAccounting {
     pub(super) fn note_step(&self, before: CountedState, entry: &Entry, now: Timestamp) {
         let transaction = entry.branch.transaction();
         self.in_flight.update(before.was_in_flight, &entry.branch);
-        match (before.was_in_doubt, entry.prepared_at()) {
+        match (before.in_doubt_since, entry.prepared_at()) {
             (None, Some(since)) => self.in_doubt.note_prepared(transaction, since),
             (Some(since), None) => {
                 self.in_doubt.note_resolved(transaction);
