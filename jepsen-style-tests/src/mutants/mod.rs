@@ -31,7 +31,7 @@ pub struct Campaign {
     pub folder: PathBuf,
 }
 
-/// The mutants with these names; all if none is given.
+/// The mutants with these names; all M mutants if none is given.
 ///
 /// # Errors
 ///
