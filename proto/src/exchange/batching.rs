@@ -1,8 +1,11 @@
 //! Cooperative batching: a sender yields to ready tasks, so that their messages join its batch.
 
 use std::pin::pin;
-use std::task::{Context, Poll};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Poll, Wake, Waker};
 
+use futures::task::AtomicWaker;
 use tokio::task::yield_now;
 
 /// Number of yields before a batch is sent. One is too few: ready tasks wake others, and tokio ends a yield early when it polls its IO
@@ -19,10 +22,26 @@ pub async fn yield_to_ready_tasks() {
     }
 }
 
-/// The poll-based form of [`yield_to_ready_tasks`]. Any wake-up ends a yield.
+/// The poll-based form of [`yield_to_ready_tasks`]. Only the runtime ends a yield. A new message may also wake the sender, which tokio
+/// then runs ahead of the other ready tasks: if that ended the yield, a batch would have only a few messages.
 pub(super) struct BatchYield {
     yields: u8,
     left: u8,
+    end: Arc<YieldEnd>,
+}
+
+/// The waker that the runtime gets for a yield.
+#[derive(Default)]
+struct YieldEnd {
+    is_reached: AtomicBool,
+    sender: AtomicWaker,
+}
+
+impl Wake for YieldEnd {
+    fn wake(self: Arc<Self>) {
+        self.is_reached.store(true, Ordering::Release);
+        self.sender.wake();
+    }
 }
 
 impl BatchYield {
@@ -37,27 +56,42 @@ impl BatchYield {
     }
 
     fn with(yields: u8) -> Self {
-        Self { yields, left: yields }
+        Self {
+            yields,
+            left: yields,
+            end: Arc::default(),
+        }
     }
 
     /// Ready after the last yield; the next poll starts a new series of yields.
     pub(super) fn poll_done(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        self.end.sender.register(context.waker());
+        let is_yielding = self.left < self.yields;
+        if is_yielding && !self.end.is_reached.load(Ordering::Acquire) {
+            return Poll::Pending;
+        }
         if self.left == 0 {
-            self.left = self.yields;
+            self.reset();
             return Poll::Ready(());
         }
         self.left -= 1;
+        self.end.is_reached.store(false, Ordering::Release);
         // `yield_now` registers the waker with the runtime when it is polled, so the future itself is not needed afterwards.
-        let _ = pin!(yield_now()).poll(context);
+        let waker = Waker::from(Arc::clone(&self.end));
+        let _ = pin!(yield_now()).poll(&mut Context::from_waker(&waker));
         Poll::Pending
+    }
+
+    /// Abandons a series of yields; the next poll starts a new one.
+    pub(super) fn reset(&mut self) {
+        self.left = self.yields;
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::future::ready;
-    use std::sync::Arc;
-    use std::sync::atomic::{AtomicUsize, Ordering};
+    use std::future::{poll_fn, ready};
+    use std::sync::atomic::AtomicUsize;
 
     use tokio::task::JoinSet;
 
@@ -90,5 +124,28 @@ mod tests {
             done.load(Ordering::Relaxed)
         };
         assert_eq!(tokio::spawn(waiting).await.unwrap(), CHAINS * LINKS);
+    }
+
+    #[tokio::test]
+    async fn other_wake_ups_do_not_end_a_yield() {
+        let mut batch_yield = BatchYield::new();
+        for _ in 0..2 {
+            let early =
+                poll_fn(|context| Poll::Ready((0..10).any(|_| batch_yield.poll_done(context).is_ready())));
+            assert!(!early.await);
+            poll_fn(|context| batch_yield.poll_done(context)).await;
+        }
+    }
+
+    #[tokio::test]
+    async fn the_end_of_an_abandoned_yield_does_not_end_the_next_one() {
+        let mut batch_yield = BatchYield::with(1);
+        for _ in 0..2 {
+            let early =
+                poll_fn(|context| Poll::Ready((0..2).any(|_| batch_yield.poll_done(context).is_ready())));
+            assert!(!early.await);
+            batch_yield.reset();
+            yield_to_ready_tasks().await;
+        }
     }
 }

@@ -283,6 +283,9 @@ where
             drop(state);
             ready!(this.batch_yield.poll_done(context));
             state = this.queue.lock();
+        } else {
+            // The last answer may have arrived during a yield.
+            this.batch_yield.reset();
         }
         let batch_size = state.ready.len().min(PER_MESSAGE);
         let later = state.ready.split_off(batch_size);
