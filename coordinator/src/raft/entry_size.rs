@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use unanimo_core::ParticipantId;
 use unanimo_core::table::Command;
+use unanimo_core::{ParticipantId, TransactionId};
 use unanimo_proto::storage::encode_commands;
 use unanimo_table::MAX_BATCH_BYTES;
 
 use super::error::ProposeError;
-use super::table::layout::{KEY_BYTES, REGISTRATION_BYTES, SMALL_BYTES};
+use super::table::layout::{KEY_BYTES, RECORD_BYTES, REGISTRATION_BYTES, SMALL_BYTES};
 
 /// Maximum size of one entry, and of all entries in one message. Half the message limit leaves ample room for the other fields.
 pub(super) const MAX_APPEND_BYTES: usize = unanimo_proto::transport::MAX_MESSAGE_BYTES / 2;
@@ -18,22 +18,26 @@ pub(super) const SHARED_BATCH_BYTES: usize = 1024 * 1024;
 const MAX_CHANGED_BYTES: usize = MAX_BATCH_BYTES - SHARED_BATCH_BYTES - 64 * 1024;
 /// Maximum size of a command, whose record has to fit into one value of the table.
 const MAX_COMMAND_BYTES: usize = 48 * 1024;
+/// Maximum number of acknowledged transactions whose records are looked up. It bounds the reads, which block a worker thread, and the time
+/// to apply an entry. Beyond it, records count with their maximum size, so the proposer splits the batch.
+const MAX_RECORD_LOOKUPS: usize = 1024;
 
-/// Maximum size of a decision record: three lists of up to 64 members with names of up to 64 bytes.
-const RECORD_BYTES: usize = 16 * 1024;
-
-/// Refuses commands that do not fit into one entry. `encoded` is their size in the log, and `registration_bytes` returns the size of a
-/// participant's registration in the table.
+/// Refuses commands that do not fit into one entry. `encoded` is their size in the log. The functions look up the sizes of a registration
+/// and of a decision record in the table, and are called only if the maximum sizes do not fit.
 pub(super) fn check(
     commands: &[Command],
     encoded: usize,
     registration_bytes: impl Fn(&ParticipantId) -> usize,
+    record_bytes: impl Fn(TransactionId) -> usize,
 ) -> Result<(), ProposeError> {
     check_limit(encoded, MAX_APPEND_BYTES)?;
-    check_limit(
-        changed_bytes(commands, encoded, registration_bytes),
-        MAX_CHANGED_BYTES,
-    )?;
+    if changed_bytes(commands, encoded, |_| REGISTRATION_BYTES, |_| RECORD_BYTES) > MAX_CHANGED_BYTES {
+        let changed = match count_acknowledged(commands) <= MAX_RECORD_LOOKUPS {
+            true => changed_bytes(commands, encoded, registration_bytes, record_bytes),
+            false => changed_bytes(commands, encoded, registration_bytes, |_| RECORD_BYTES),
+        };
+        check_limit(changed, MAX_CHANGED_BYTES)?;
+    }
     if encoded <= MAX_COMMAND_BYTES {
         return Ok(());
     }
@@ -55,6 +59,7 @@ fn changed_bytes(
     commands: &[Command],
     encoded: usize,
     registration_bytes: impl Fn(&ParticipantId) -> usize,
+    record_bytes: impl Fn(TransactionId) -> usize,
 ) -> usize {
     let mut bytes = encoded;
     let mut witnesses = BTreeSet::new();
@@ -70,7 +75,7 @@ fn changed_bytes(
                 ..
             } => {
                 witnesses.extend(reached.keys());
-                transactions.len() * RECORD_BYTES
+                transactions.iter().copied().map(&record_bytes).sum()
             }
             Command::Register { .. } => REGISTRATION_BYTES,
             Command::Bind { .. } | Command::Unregister { .. } | Command::Revoke { .. } => SMALL_BYTES,
@@ -81,9 +86,13 @@ fn changed_bytes(
             Command::Release { keys } => keys.len() * SMALL_BYTES,
         };
     }
-    let upper_bound = witnesses.len() * REGISTRATION_BYTES;
-    if bytes + upper_bound <= MAX_CHANGED_BYTES {
-        return bytes + upper_bound;
-    }
     bytes + witnesses.into_iter().map(registration_bytes).sum::<usize>()
+}
+
+fn count_acknowledged(commands: &[Command]) -> usize {
+    let count = |command: &Command| match command {
+        Command::Acknowledge { transactions, .. } => transactions.len(),
+        _ => 0,
+    };
+    commands.iter().map(count).sum()
 }

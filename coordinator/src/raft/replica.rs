@@ -30,7 +30,7 @@ use super::network::rejoin_guard::RejoinGuard;
 use super::network::service::RaftService;
 use super::network::snapshot_intake::SnapshotIntake;
 use super::storage::Storage;
-use super::table::layout::{REGISTRATION_BYTES, SMALL_BYTES, registration_bytes};
+use super::table::layout::{RECORD_BYTES, REGISTRATION_BYTES, SMALL_BYTES, record_bytes, registration_bytes};
 use super::types::{Leader, Leadership, NodeId, ReplicaOptions, ReplicaParts, ReplicaStatus};
 use super::{blocking, entry_size, raft_config, status};
 
@@ -39,7 +39,7 @@ pub(crate) const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(600);
 /// Interval between triggers of a requested snapshot.
 const SNAPSHOT_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Cheap to clone; clones share one replica.
+/// A handle to this node's replica of the decision table. Clones share one replica.
 ///
 /// Reads are local and show what this node has applied. A record that is found is valid on every node, because decisions never change. The
 /// absence of a record is conclusive only after a [`read_barrier`](Self::read_barrier).
@@ -89,7 +89,7 @@ impl Replica {
             storage.log().clone(),
             background,
         )
-        .of_cluster(storage.machine().clone());
+        .with_cluster_identity(storage.machine().clone());
         let writer = RunningWriter::start(writer, background).map_err(StartError::Thread)?;
         let used_before = storage.log().is_used();
         let snapshots = storage.snapshots().subscribe();
@@ -185,12 +185,7 @@ impl Replica {
         commands: impl AsRef<[Command]>,
     ) -> Result<Vec<CommandResult>, ProposeError> {
         let encoded = encode_commands(commands.as_ref());
-        entry_size::check(commands.as_ref(), encoded.len(), |participant| {
-            let registration = self.shared.storage.registration(participant);
-            registration.map_or(REGISTRATION_BYTES, |registration| {
-                registration.map_or(SMALL_BYTES, |registration| registration_bytes(&registration))
-            })
-        })?;
+        self.check_size(commands.as_ref(), encoded.len())?;
         drop(commands);
         let deadline = Instant::now() + self.shared.options.propose_timeout();
         let Ok(_proposing) = timeout_at(deadline, self.shared.proposal_lock.read()).await else {
@@ -198,6 +193,21 @@ impl Replica {
         };
         let applied = timeout_at(deadline, self.write(encoded)).await;
         applied.unwrap_or(Err(ProposeError::Unknown))
+    }
+
+    /// Runs [`entry_size::check`] with the sizes in the table. After a failed read, which fails the replica, it assumes the maximum.
+    fn check_size(&self, commands: &[Command], encoded: usize) -> Result<(), ProposeError> {
+        let storage = &self.shared.storage;
+        let of_registration = |participant: &_| match storage.registration(participant) {
+            Ok(Some(registration)) => registration_bytes(&registration),
+            Ok(None) => SMALL_BYTES,
+            Err(_) => REGISTRATION_BYTES,
+        };
+        let of_record = |transaction| {
+            let bytes = storage.read(|table| record_bytes(table, transaction));
+            bytes.unwrap_or(RECORD_BYTES)
+        };
+        entry_size::check(commands, encoded, of_registration, of_record)
     }
 
     /// Applies a command and waits for its outcome without a timeout. After an error, either nothing was proposed, or the outcome can be
@@ -398,7 +408,7 @@ async fn warn_of_other_address(raft: &Raft, options: &ReplicaOptions) {
         tracing::warn!(
             listed = known.addr,
             configured = options.address,
-            "the cluster lists this node at another address"
+            "the cluster lists this node at another address; unless the leader adopts the configured one, run `unanimo add-node` with it"
         );
     }
 }

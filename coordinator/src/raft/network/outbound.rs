@@ -70,7 +70,7 @@ impl Network {
     }
 
     /// Makes every call carry the cluster identity that is stored in `machine`.
-    pub(in crate::raft) fn of_cluster(self, machine: StateMachine) -> Self {
+    pub(in crate::raft) fn with_cluster_identity(self, machine: StateMachine) -> Self {
         let machine = Some(machine);
         Self { machine, ..self }
     }

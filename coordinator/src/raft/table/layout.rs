@@ -61,6 +61,8 @@ pub(in crate::raft) const SMALL_BYTES: usize = 512;
 const ADDRESS_BYTES: usize = Addresses::MAX_BYTES + 4;
 /// Maximum size of a registration.
 pub(in crate::raft) const REGISTRATION_BYTES: usize = SMALL_BYTES + Addresses::LIMIT * ADDRESS_BYTES;
+/// Maximum size of a decision record: three lists of up to 64 members with names of up to 64 bytes.
+pub(in crate::raft) const RECORD_BYTES: usize = 16 * 1024;
 /// Separates an idempotency key from the client's name. Keys are printable, so they never contain this byte.
 const CLIENT_SEPARATOR: u8 = 0;
 /// Maximum size of a change with a short key, such as a transaction id, and a small or empty value.
@@ -184,6 +186,16 @@ pub(in crate::raft) fn record(
     transaction: TransactionId,
 ) -> Result<Option<DecisionRecord>, ReadTableError> {
     read(table, &record_key(transaction), decode_decision_record)
+}
+
+/// Upper estimate of the bytes that an acknowledgement rewrites: the record and its index entry. It also holds for an entry that is applied
+/// later, because a record never grows. A missing record may still be written before that.
+pub(in crate::raft) fn record_bytes(
+    table: &dyn Table,
+    transaction: TransactionId,
+) -> Result<usize, ReadTableError> {
+    let record = table.get(&record_key(transaction))?;
+    Ok(record.map_or(RECORD_BYTES, |record| record.len() + 2 * KEY_BYTES))
 }
 
 /// Upper estimate of a registration's size in the table.

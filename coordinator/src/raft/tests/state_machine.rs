@@ -25,7 +25,9 @@ use crate::raft::adapter::type_config::Entry;
 use crate::raft::entry_size::{self, SHARED_BATCH_BYTES};
 use crate::raft::failure::NodeFailure;
 use crate::raft::state_machine::StateMachine;
-use crate::raft::table::layout::{self, KEY_BYTES, REGISTRATION_BYTES, SMALL_BYTES, registration_bytes};
+use crate::raft::table::layout::{
+    self, KEY_BYTES, RECORD_BYTES, REGISTRATION_BYTES, SMALL_BYTES, registration_bytes,
+};
 
 /// Random commands on few participants and transactions, so that they interact.
 pub(super) fn random_log(rng: &mut SeededRng, length: u64) -> Vec<Entry> {
@@ -263,13 +265,21 @@ async fn the_largest_accepted_entries_fit_into_one_batch_each() {
     };
     let table = Arc::new(RecordingTable::default());
     let mut machine = recording_machine(&table);
-    let accepted = |entry: &[Command], encoded| entry_size::check(entry, encoded, |_| SMALL_BYTES).is_ok();
+    let accepted = |entry: &[Command], encoded| fits(&*table, entry, encoded);
     let shares = |entry: &[Command], encoded| encoded + KEY_BYTES * entry.len() <= SHARED_BATCH_BYTES;
+    // Stores more records than fit into a batch.
+    for index in 0..7 {
+        let decisions: Vec<_> = (100 * index..100 * (index + 1)).map(decide).collect();
+        apply(&mut machine, [entry(1, index + 1, &decisions)])
+            .await
+            .unwrap();
+    }
+    table.batches.lock().unwrap().clear();
     let largest = [
-        fill((0..).map(decide), accepted),
+        fill((1_000..).map(decide), accepted),
         fill((0..).map(acknowledge), accepted),
     ];
-    for (index, commands) in (1..).zip(largest) {
+    for (index, commands) in (4..).zip(largest) {
         // The preceding entry fills the shared batch as far as possible.
         let before = fill((1_000 * index..).map(decide), shares);
         let entries = [entry(1, 2 * index, &before), entry(1, 2 * index + 1, &commands)];
@@ -281,6 +291,34 @@ async fn the_largest_accepted_entries_fit_into_one_batch_each() {
         batches.iter().all(|bytes| *bytes > 2 * 1024 * 1024),
         "{batches:?}"
     );
+}
+
+/// Whether the commands fit into one entry, with the records in this table.
+fn fits(table: &dyn Table, commands: &[Command], encoded: usize) -> bool {
+    let record_bytes = |transaction| layout::record_bytes(table, transaction).unwrap();
+    entry_size::check(commands, encoded, |_| SMALL_BYTES, record_bytes).is_ok()
+}
+
+/// A split entry would delay the decisions in its second half by a round of replication.
+#[tokio::test]
+async fn a_burst_of_acknowledgements_fits_into_one_entry_once_its_records_are_known() {
+    let table = Arc::new(RecordingTable::default());
+    let acknowledgements: Vec<_> = (0..1_000).map(|number| acknowledge(number, [1])).collect();
+    let encoded = encode_commands(&acknowledgements).len();
+    assert!(!fits(&*table, &acknowledgements, encoded));
+    let decisions: Vec<_> = (0..1_000).map(|number| decide(number, 2, 1)).collect();
+    apply(&mut recording_machine(&table), [entry(1, 1, &decisions)])
+        .await
+        .unwrap();
+    assert!(fits(&*table, &acknowledgements, encoded));
+}
+
+#[test]
+fn a_backlog_of_acknowledgements_is_refused_without_reading_its_records() {
+    let backlog: Vec<_> = (0..1_025).map(|number| acknowledge(number, [1])).collect();
+    let encoded = encode_commands(&backlog).len();
+    let checked = entry_size::check(&backlog, encoded, |_| SMALL_BYTES, |_| panic!("a record is read"));
+    assert!(checked.is_err());
 }
 
 /// A registration with 64 shared addresses takes much more space than one with a single address.
@@ -309,8 +347,8 @@ fn the_size_of_an_entry_includes_the_registrations_it_changes() {
         witnesses: (0..300).map(|number| (participant(number), witness)).collect(),
     }];
     let encoded = encode_commands(&entry).len();
-    assert!(entry_size::check(&entry, encoded, |_| SMALL_BYTES).is_ok());
-    assert!(entry_size::check(&entry, encoded, |_| REGISTRATION_BYTES).is_err());
+    assert!(entry_size::check(&entry, encoded, |_| SMALL_BYTES, |_| RECORD_BYTES).is_ok());
+    assert!(entry_size::check(&entry, encoded, |_| REGISTRATION_BYTES, |_| RECORD_BYTES).is_err());
 }
 
 /// As many commands as fit into one entry.
