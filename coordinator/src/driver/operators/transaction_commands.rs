@@ -24,7 +24,8 @@ pub(crate) enum SettleError {
     )]
     Undecided(TransactionId),
     #[error(
-        "participant {participant} is not a member that transaction {transaction} waits for; nothing was done"
+        "participant {participant} is not a member that transaction {transaction} waits for: `unanimo why {transaction}` shows its state; \
+         nothing was done"
     )]
     NotAMember {
         transaction: TransactionId,

@@ -98,7 +98,7 @@ impl Driver {
         &self,
         request: CommitRequest<'_>,
         voting_timeout: Duration,
-        admitted: Option<InFlightSlot>,
+        slot: Option<InFlightSlot>,
     ) -> Result<Decision, DriverError> {
         let (transaction, asked) = (request.transaction, request.request_hash);
         let mut new = NewTransaction {
@@ -107,7 +107,7 @@ impl Driver {
             request_hash: asked,
             operation_bytes: request.operation_bytes(),
             voting_timeout,
-            admitted,
+            slot,
         };
         let mut freshness = Freshness::Applied;
         loop {

@@ -19,12 +19,12 @@ impl Driver {
         request: &Request,
         voting_timeout: Duration,
     ) -> Result<(TransactionId, Decision), DriverError> {
-        let (binding, admitted) = self.bind(key, transaction, request).await?;
+        let (binding, slot) = self.bind(key, transaction, request).await?;
         if let Some(decision) = resolve_key(&*self.shared, &binding, transaction, request)? {
             return Ok((transaction, decision));
         }
         let bound = CommitRequest::one_shot(binding.transaction, request);
-        let decision = self.join_or_start(bound, voting_timeout, admitted).await?;
+        let decision = self.join_or_start(bound, voting_timeout, slot).await?;
         Ok((binding.transaction, decision))
     }
 
@@ -52,13 +52,13 @@ impl Driver {
                 KeyStep::Bind { binding, starts } => break (binding, starts),
             }
         };
-        let admitted = starts
+        let slot = starts
             .then(|| shared.admit(request.members(), request.operation_bytes()))
             .transpose()?;
         match shared.table.propose(Command::Bind { key, binding }).await? {
             CommandResult::Bound(bound) => {
                 let is_ours = bound.transaction == transaction;
-                Ok((bound, admitted.filter(|_| is_ours)))
+                Ok((bound, slot.filter(|_| is_ours)))
             }
             CommandResult::Expired { watermark } => Err(DriverError::Expired {
                 transaction,

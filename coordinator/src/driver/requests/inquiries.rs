@@ -81,7 +81,7 @@ impl Driver {
             request_hash,
             operation_bytes: 0,
             voting_timeout: self.shared.usage.limits().voting_timeout(0),
-            admitted: None,
+            slot: None,
         };
         let begin = |deadline| Transaction::adopted(transaction, request_hash, members, deadline);
         match self.shared.start_run(&mut new, term, begin) {

@@ -1,8 +1,8 @@
 //! The transactions that this node runs as the leader, one task each.
 
-mod new_run;
+mod new_transaction;
 mod start;
 mod task;
 
-pub(crate) use new_run::NewTransaction;
+pub(crate) use new_transaction::NewTransaction;
 pub(crate) use start::StartResult;

@@ -6,7 +6,7 @@ use unanimo_core::coordinator::may_have_lost;
 use unanimo_core::table::DecisionRecord;
 use unanimo_core::{Decision, Members, Timestamp, Transaction, TransactionEffect, TransactionId};
 
-use super::new_run::NewTransaction;
+use super::new_transaction::NewTransaction;
 use super::task::TransactionTask;
 use crate::driver::DriverError;
 use crate::driver::state::DriverState;
@@ -33,7 +33,7 @@ impl DriverState {
         if let Some(found) = active.get(&new.transaction) {
             return Ok(StartResult::Joined(Arc::clone(found)));
         }
-        let slot = match new.admitted.take() {
+        let slot = match new.slot.take() {
             Some(slot) => slot,
             None => active.admit(new.operation_bytes, || {
                 self.participants.have_overdue_votes(&new.members)

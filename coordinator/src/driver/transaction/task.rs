@@ -1,7 +1,7 @@
 //! The task of one transaction: executes the effects of its state machine, in order.
 
 use std::collections::VecDeque;
-use std::ops::{ControlFlow, RangeInclusive};
+use std::ops::{ControlFlow, Range, RangeInclusive};
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +18,7 @@ use unanimo_core::{
 };
 use unanimo_trace::{Span, SpanKind};
 
-use super::new_run::NewTransaction;
+use super::new_transaction::NewTransaction;
 use crate::driver::DriverError;
 use crate::driver::participant_calls::{CallOutcome, FanOut, MemberCall, Messages, OverdueVotes};
 use crate::driver::state::DriverState;
@@ -33,6 +33,9 @@ const VOTE_OVERDUE: Duration = Duration::from_secs(2);
 
 /// Divisor of the linger: a decision lingers for the duration of its voting phase divided by this.
 const LINGER_DIVISOR: u32 = 8;
+/// Decisions linger only with this many transactions in flight. With fewer, another decision would seldom arrive in time; with more,
+/// entries are large anyway.
+const LINGER_IN_FLIGHT: Range<usize> = LINGER_DIVISOR as usize..128;
 /// Bounds of the linger. The minimum is the resolution of timers.
 const LINGER: RangeInclusive<Duration> = Duration::from_millis(1)..=Duration::from_millis(5);
 
@@ -430,12 +433,11 @@ fn proposal_event(tx: TransactionId, outcome: Result<ProposalOutcome, DriverErro
     }
 }
 
-/// How long a decision lingers to share an entry of Raft's log. It does not linger with fewer than `LINGER_DIVISOR` transactions in flight,
-/// because another decision would seldom arrive in that time. It does not linger either if no other transaction is voting: no further
-/// decision can arrive, so this one flushes the batch.
+/// How long a decision lingers to share an entry of Raft's log. It does not linger if no other transaction is voting: no further decision
+/// can arrive, so this one flushes the batch.
 fn linger(votes_took: Duration, in_flight: usize, voting: usize) -> Duration {
     let linger = votes_took / LINGER_DIVISOR;
-    match in_flight >= LINGER_DIVISOR as usize && voting > 0 && linger >= *LINGER.start() {
+    match LINGER_IN_FLIGHT.contains(&in_flight) && voting > 0 && linger >= *LINGER.start() {
         true => linger.min(*LINGER.end()),
         false => Duration::ZERO,
     }
@@ -460,7 +462,9 @@ mod tests {
         for (votes_took, in_flight, voting, expected) in [
             (ms(12), 1, 1, ms(0)),
             (ms(12), 7, 7, ms(0)),
-            (ms(7), 1000, 1000, ms(0)),
+            (ms(7), 100, 100, ms(0)),
+            (ms(16), 127, 127, ms(2)),
+            (ms(16), 128, 128, ms(0)),
             (ms(12), 8, 1, Duration::from_micros(1500)),
             (ms(12), 8, 0, ms(0)),
             (ms(5000), 8, 7, ms(5)),

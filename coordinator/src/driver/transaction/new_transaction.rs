@@ -14,5 +14,5 @@ pub(crate) struct NewTransaction {
     pub(crate) operation_bytes: usize,
     pub(crate) voting_timeout: Duration,
     /// None if the slot has yet to be reserved.
-    pub(crate) admitted: Option<InFlightSlot>,
+    pub(crate) slot: Option<InFlightSlot>,
 }
