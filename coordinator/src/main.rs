@@ -58,6 +58,13 @@ impl Identity {
         }
     }
 
+    /// Logs that `--roles` has no effect. The commands that call this do not refuse it, because released versions accept it.
+    fn warn_of_unused_roles(&self) {
+        if let Some(file) = &self.roles {
+            tracing::warn!(file = %file.display(), "--roles is ignored: a node reads its roles from its own configuration file");
+        }
+    }
+
     fn operator(&self, node: &str) -> Result<Operator, Box<dyn std::error::Error>> {
         Ok(Operator::over(&*self.connector()?, node)?)
     }
@@ -130,11 +137,14 @@ async fn execute(
     }
     identity.check_accepted_by(&command)?;
     match command {
-        Command::Serve { config } => serve(config, log).await?,
+        Command::Serve { config } => serve(config, &identity, log).await?,
         Command::Config { command } => print(&command.run()?)?,
         Command::Cert {
             command: Cert::Make(command),
-        } => print(&command.run()?)?,
+        } => {
+            identity.warn_of_unused_roles();
+            print(&command.run()?)?;
+        }
         Command::Cert {
             command:
                 Cert::Revoke {
@@ -215,12 +225,13 @@ async fn execute(
 }
 
 /// Runs a node until it is terminated.
-async fn serve(file: PathBuf, log: LogLines) -> Result<(), Box<dyn std::error::Error>> {
+async fn serve(file: PathBuf, identity: &Identity, log: LogLines) -> Result<(), Box<dyn std::error::Error>> {
     let config = Config::load(&file)?;
     log_to(log, config.log_format, LOG_FILTER);
     // Called again to log its warning, because the first call ran before the log subscriber was installed.
     unanimo_coordinator::mutants::plant_selected()?;
     tracing::info!(version = VERSION, commit = COMMIT, config = %file.display(), "unanimo starts");
+    identity.warn_of_unused_roles();
     let _spans = SpanExport::start();
     if let Err(error) = raise_descriptor_limit() {
         tracing::warn!(%error, limit = descriptor_limit(), "cannot raise the limit of file descriptors");

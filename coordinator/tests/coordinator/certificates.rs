@@ -370,6 +370,21 @@ fn a_renewal_does_not_archive_a_key_bundled_with_the_certificate() {
 }
 
 #[test]
+fn an_ignored_roles_file_causes_a_warning() {
+    let folder = Folder::new();
+    for (arguments, warns) in [("init --cluster demo", false), ("node 4 --roles node.toml", true)] {
+        let output = folder.run(arguments);
+        let errors = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.success(), "{arguments}: {errors}");
+        assert_eq!(
+            errors.contains("--roles is ignored"),
+            warns,
+            "{arguments}: {errors}"
+        );
+    }
+}
+
+#[test]
 fn errors_name_the_cause_and_the_remedy() {
     let folder = Folder::new();
     for (arguments, reason) in [
