@@ -4,9 +4,8 @@ use std::future::pending;
 
 use serde::Deserialize;
 use tokio::net::TcpListener;
-use unanimo_mariadb::mysql_async::Conn;
 use unanimo_mariadb::mysql_async::prelude::*;
-use unanimo_mariadb::{BoxError, MariaDb, Reservation, Sql, Vote};
+use unanimo_mariadb::{BoxError, Connector, MariaDb, Reservation, Sql, Vote};
 use unanimo_participant::{Participant, ParticipantOptions};
 
 /// The settings of the service.
@@ -61,9 +60,7 @@ impl Reservation for Stock {
 
 /// Runs the service until it fails.
 pub async fn run(settings: StockServiceSettings) -> Result<(), BoxError> {
-    let mut sql = Conn::from_url(&settings.database).await?;
-    // The server may have autocommit disabled by default.
-    sql.query_drop("set autocommit = 1").await?;
+    let mut sql = Connector::new(&settings.database, None, None)?.connect().await?;
     sql.query_drop(include_str!("../schema/stock.sql")).await?;
     sql.disconnect().await?;
 

@@ -5,9 +5,9 @@ use std::path::Path;
 
 use serde::Deserialize;
 use tokio::net::TcpListener;
+use unanimo_mariadb::mysql_async::params;
 use unanimo_mariadb::mysql_async::prelude::*;
-use unanimo_mariadb::mysql_async::{Conn, params};
-use unanimo_mariadb::{BoxError, MariaDb, Reservation, Sql, Vote};
+use unanimo_mariadb::{BoxError, Connector, MariaDb, Reservation, Sql, Vote};
 use unanimo_participant::{Participant, ParticipantOptions};
 
 /// The files that create the tables, in order.
@@ -58,8 +58,8 @@ impl Reservation for Stock {
     }
 }
 
-/// Runs the service at this address until an error stops it. `database` begins with `mysql:`, the driver's scheme. `data` is the folder for
-/// the participant's journal, which no other process may use.
+/// Runs the service at this address until an error stops it. `data` is the folder for the participant's journal, which no other process may
+/// use.
 pub async fn run(
     database: &str,
     address: &str,
@@ -76,11 +76,9 @@ pub async fn run(
     Ok(participant.serve(listener, pending()).await?)
 }
 
-/// Applies the migrations that the database does not have yet. The driver uses TLS only if the URL has `require_ssl=true`.
+/// Applies the migrations that the database does not have yet.
 async fn migrate(database: &str) -> Result<(), BoxError> {
-    let mut sql = Conn::from_url(database).await?;
-    // The server may have autocommit disabled by default.
-    sql.query_drop("set autocommit = 1").await?;
+    let mut sql = Connector::new(database, None, None)?.connect().await?;
     sql.query_drop("create table if not exists migrations (name varchar(100) primary key) engine = InnoDB")
         .await?;
     for (name, statements) in MIGRATIONS {

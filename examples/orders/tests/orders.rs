@@ -6,14 +6,14 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use local_processes::MariaDbServer;
+use local_processes::{MariaDbServer, make_certificates};
 use orders::checkout::{CustomerOrder, place, place_until};
 use orders::demo::{Answers, Books, Process, Shop, audit, open};
 use serde_json::{Value, json};
 use sqlx::{Connection as _, PgConnection, query_scalar, raw_sql};
 use tempfile::TempDir;
 use unanimo_client::{AbortReason, Client, ClientOptions, Decision};
-use unanimo_mariadb::mysql_async::Conn;
+use unanimo_mariadb::Connector;
 use unanimo_mariadb::mysql_async::prelude::Queryable as _;
 use unanimo_proto::transport::TcpConnector;
 
@@ -135,15 +135,27 @@ async fn a_migration_outlasts_a_promise_of_the_previous_process() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_stock_migrations_ignore_the_defaults_of_the_server() {
+async fn the_stock_migrations_use_tls_and_ignore_the_defaults_of_the_server() {
     let folder = tempfile::tempdir().unwrap();
-    let settings = [("autocommit", "0"), ("default-storage-engine", "MyISAM")];
+    make_certificates(folder.path()).unwrap();
+    let file = |name: &str| folder.path().join(name).display().to_string();
+    let settings = [
+        ("autocommit", "0"),
+        ("default-storage-engine", "MyISAM"),
+        ("ssl-cert", &file("server.crt")),
+        ("ssl-key", &file("server.key")),
+        ("require-secure-transport", "on"),
+    ];
     let server = MariaDbServer::start(&folder.path().join("mariadb"), &settings).unwrap();
-    let url = server.url("main");
+    let url = format!(
+        "mariadb://root@localhost:{}/main?ssl_ca={}",
+        server.port(),
+        file("root.crt")
+    );
     // The service ends after its migrations, because it cannot listen at this address.
     let ended = orders::stock_service::run(&url, "no port", Vec::new(), folder.path()).await;
     assert!(ended.is_err());
-    let mut sql = Conn::from_url(&url).await.unwrap();
+    let mut sql = Connector::new(&url, None, None).unwrap().connect().await.unwrap();
     let query = "select (select count(*) from stock), (select count(*) from migrations), \
                  (select count(*) from information_schema.tables where table_schema = 'main' and engine <> 'InnoDB')";
     let counts: Option<(u32, u32, u32)> = sql.query_first(query).await.unwrap();

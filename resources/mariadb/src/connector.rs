@@ -1,4 +1,4 @@
-//! Opens connections to a service's database for the project's other crates.
+//! Connections outside of distributed transactions, with a participant's connection string.
 
 use std::path::{Path, PathBuf};
 
@@ -15,8 +15,8 @@ use crate::manager::{ConnectError, parse};
 const SETTINGS: &str = "set autocommit = 1, \
      idle_transaction_timeout = if(@@idle_transaction_timeout = 0, 300, @@idle_transaction_timeout)";
 
-/// Connects like a participant: with TLS to remote servers, and with the current password.
-#[doc(hidden)]
+/// Opens connections for a service's own SQL, such as its migrations. It connects like a participant: with TLS to remote servers, and with
+/// the current password and certificates. The driver's `Conn::from_url` uses plain text by default, and refuses `mariadb:` and `ssl_ca`.
 pub struct Connector {
     target: Target,
 }
@@ -34,7 +34,11 @@ impl SessionKey {
 }
 
 impl Connector {
-    /// Parses the connection string.
+    /// Parses the connection string. The arguments mean the same as in [`MariaDbOptions`](crate::MariaDbOptions).
+    ///
+    /// # Errors
+    ///
+    /// The connection string is wrong, or a certificate cannot be used.
     pub fn new(
         url: &str,
         issuers: Option<&Path>,
@@ -44,12 +48,18 @@ impl Connector {
         Ok(Self { target })
     }
 
-    /// A new connection with autocommit.
+    /// A new connection with autocommit. Unless the server has its own `idle_transaction_timeout`, it closes the connection if a
+    /// transaction is idle for five minutes.
+    ///
+    /// # Errors
+    ///
+    /// The server cannot be reached, or refuses the login.
     pub async fn connect(&self) -> Result<Conn, ConnectionError> {
         self.target.connect_with(SETTINGS).await
     }
 
     /// A new connection with autocommit, and the key for [`kill`](Self::kill).
+    #[doc(hidden)]
     pub async fn connect_killable(&self) -> Result<(Conn, SessionKey), ConnectionError> {
         let key = SessionKey(rand::random());
         let settings = format!("{SETTINGS}; do get_lock({}, 0)", key.lock());
@@ -57,6 +67,7 @@ impl Connector {
     }
 
     /// Kills a session from a new connection. Returns an error if the session has already ended.
+    #[doc(hidden)]
     pub async fn kill(&self, key: SessionKey) -> Result<(), BoxError> {
         let mut connection = self.target.connect().await?;
         let kill = format!("kill is_used_lock({})", key.lock());

@@ -77,8 +77,9 @@ pub use connections::connection::ConnectionError;
 pub use connections::failure::BoxError;
 pub use connections::sql::Sql;
 pub use connections::tls::TlsError;
+pub use connector::Connector;
 #[doc(hidden)]
-pub use connector::{Connector, SessionKey};
+pub use connector::SessionKey;
 pub use manager::{ConnectError, MariaDb};
 pub use mysql_async;
 pub use options::MariaDbOptions;

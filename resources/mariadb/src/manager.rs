@@ -11,9 +11,9 @@ use unanimo_participant::database::pool_size;
 
 use crate::branch::database::{Database, Promises};
 use crate::checks::{ServerError, check, check_xa, with_check_timeout};
-use crate::connections::client_certificate::split_url;
 use crate::connections::connection::{ConnectionError, Target};
 use crate::connections::tls::{TlsError, tls};
+use crate::connections::tls_files::split_url;
 use crate::names::{Incarnation, Names};
 use crate::options::MariaDbOptions;
 use crate::reservation::{Reservation, Reservations};
@@ -77,7 +77,7 @@ pub(crate) fn parse(
         Some(rest) => format!("mysql:{rest}"),
         None => url.to_owned(),
     };
-    let (url, client_certificate) = split_url(&url).map_err(TlsError::from)?;
+    let (url, files) = split_url(&url).map_err(TlsError::from)?;
     let opts = Opts::from_url(&url).map_err(|error| match url.split_once('?') {
         // The driver's error would quote the rest of the password as an unknown setting.
         Some((_, settings)) if settings.contains('@') => ConnectError::UnescapedPassword,
@@ -85,17 +85,10 @@ pub(crate) fn parse(
     })?;
     let database = opts.db_name().filter(|name| !name.is_empty());
     let database = database.ok_or(ConnectError::NoDatabase)?.to_owned();
-    let tls = tls(&opts, &url, issuers, client_certificate.as_ref())?;
-    Ok((
-        Target::new(
-            opts,
-            tls,
-            issuers.map(Path::to_owned),
-            client_certificate,
-            password_file,
-        ),
-        database,
-    ))
+    let tls = tls(&opts, &url, issuers, &files)?;
+    let issuers = issuers.map(Path::to_owned).or(files.issuers);
+    let target = Target::new(opts, tls, issuers, files.client_certificate, password_file);
+    Ok((target, database))
 }
 
 impl MariaDb {

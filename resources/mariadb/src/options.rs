@@ -12,15 +12,15 @@ pub struct MariaDbOptions {
     /// The connection string: `mariadb://user:password@host:port/database`, or with `mysql:`. `?socket=/path` names a Unix socket.
     ///
     /// A server on another machine needs a certificate for its host name, unless the string has `?require_ssl=false` (plain text),
-    /// `?verify_identity=false` (any name; needs `issuers`; not for proxies that route by SNI) or `?verify_ca=false` (any issuer).
+    /// `?verify_identity=false` (any name; needs a CA file; not for proxies that route by SNI) or `?verify_ca=false` (any issuer).
     ///
-    /// `?ssl_cert=/path&ssl_key=/path` name the PEM files of a client certificate and its unencrypted key, which are read for each new
-    /// connection. Without `ssl_key` the key is in the certificate's file. `ssl_cert` enables verified TLS for a local server, too; a
-    /// socket or `require_ssl=false` ignores it. The driver does not know these settings, so a service's own pool needs a string without
-    /// them.
+    /// `?ssl_ca=/path` names the PEM file of the trusted CA certificates, and `?ssl_cert=/path&ssl_key=/path` those of a client certificate
+    /// and its unencrypted key. They are read for each new connection. Without `ssl_key` the key is in the certificate's file. `ssl_ca` and
+    /// `ssl_cert` enable verified TLS for a local server, too; a socket or `require_ssl=false` ignores them. The driver does not know these
+    /// settings, so a service's own connections need a [`Connector`](crate::Connector), or a string without them.
     pub url: String,
-    /// A PEM file with the trusted CA certificates, read for each new connection. Default: the operating system's trust store, whose
-    /// changes apply within seconds.
+    /// A PEM file with the trusted CA certificates, read for each new connection. Default: `ssl_ca` in the connection string, or else the
+    /// operating system's trust store, whose changes apply within seconds.
     pub issuers: Option<PathBuf>,
     /// The participant's cluster. Stored rows name the cluster and the participant, so several participants may share a database.
     pub cluster: ClusterId,

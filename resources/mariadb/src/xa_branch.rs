@@ -301,7 +301,7 @@ impl XaBranches {
                 // new connections reuse ids after a restart of the server.
                 self.closing.remove(&closing);
                 return Err(unavailable(format!(
-                    "the server has not closed all of the connections {closing:?}"
+                    "timed out after {CLOSE_TIMEOUT:?} waiting for MariaDB to close the connections {closing:?}"
                 )));
             }
             sleep(Duration::from_millis(1)).await;

@@ -113,9 +113,14 @@ impl<C> IdleConnections<C> {
         drop(connections);
     }
 
+    /// Whether no connection is idle.
+    pub fn is_empty(&self) -> bool {
+        self.lock().connections.is_empty()
+    }
+
     /// Whether the pool has no connection, idle or in use.
     pub(super) fn is_pool_empty(self: &Arc<Self>) -> bool {
-        Arc::strong_count(self) == 1 && self.lock().connections.is_empty()
+        Arc::strong_count(self) == 1 && self.is_empty()
     }
 
     fn pop_open(&self, is_closed: impl Fn(&C) -> bool) -> Option<(C, Instant)> {

@@ -16,7 +16,7 @@ use super::branches::{Branches, Call};
 use super::kill::end_connections;
 use crate::connections::connection::{ConnectionError, Target};
 use crate::connections::deadline::{TIMEOUT, statement_timed_out, try_with_timeout, unavailable};
-use crate::connections::failure::{Failure, is_connection_limit};
+use crate::connections::failure::Failure;
 use crate::connections::pool::Pool;
 use crate::connections::session::{BEGIN, ROLLBACK, Session, Start};
 use crate::journal::{Journal, tables};
@@ -256,7 +256,7 @@ impl Database {
                 Ok(lease) => lease,
                 Err(error) => {
                     // Idle connections of the other pools would otherwise starve decisions until the server's `wait_timeout`.
-                    if matches!(&error, ConnectionError::Server(error) if is_connection_limit(error)) {
+                    if error.is_connection_limit() {
                         self.operations.clear();
                         self.holds.clear();
                     }
@@ -321,9 +321,7 @@ impl Database {
         if self.names.shares_journal {
             return Ok(());
         }
-        self.earlier_runs
-            .take_over(|| end_connections(&self.target, &self.names, None))
-            .await
+        self.earlier_runs.take_over(|| self.end_connections(None)).await
     }
 
     /// Whether no [`take_over`](Self::take_over) is pending.
@@ -333,7 +331,23 @@ impl Database {
 
     /// Kills a connection of this run, and waits until the server has rolled back its open transaction.
     pub(crate) async fn end_connection(&self, connection: u32) -> Result<(), ResourceError> {
-        end_connections(&self.target, &self.names, Some(connection)).await
+        self.end_connections(Some(connection)).await
+    }
+
+    /// Runs [`end_connections`] on a new connection. If the pools have used up the connection limit, makes room for the caller's retry.
+    async fn end_connections(&self, only: Option<u32>) -> Result<(), ResourceError> {
+        let connection = self.target.connect().await.map_err(|error| {
+            if error.is_connection_limit() {
+                // The connections for decisions go last, because other clients could take their slots.
+                if !self.operations.has_idle() && !self.holds.has_idle() {
+                    self.finishing.clear();
+                }
+                self.operations.clear();
+                self.holds.clear();
+            }
+            unavailable(error)
+        })?;
+        end_connections(connection, &self.names, only).await
     }
 
     /// Kills the interrupted connections of a participant that was stopped in this process.

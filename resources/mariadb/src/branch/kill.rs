@@ -8,18 +8,17 @@ use tokio::time::{Instant, sleep};
 use unanimo_participant::ResourceError;
 
 use super::closing::{CLOSE_TIMEOUT, DETACH_DELAY, list_open};
-use crate::connections::connection::Target;
 use crate::connections::deadline::{TIMEOUT, unavailable, with_timeout};
 use crate::connections::kill::{kill_connection, list_connections};
 use crate::names::Names;
 
 /// Kills one connection, or all of the participant's connections, and waits until the server has rolled back their transactions.
+/// `connection` must belong to no pool, or it would kill itself.
 pub(super) async fn end_connections(
-    target: &Target,
+    mut connection: Conn,
     names: &Names,
     only: Option<u32>,
 ) -> Result<(), ResourceError> {
-    let mut connection = target.connect().await.map_err(unavailable)?;
     // The timeout allows for a slow disk, because a connection that is committing ends only after its fsync.
     let deadline = Instant::now() + TIMEOUT;
     let mut killed = Vec::new();

@@ -17,8 +17,7 @@ use unanimo_participant::database::{
     ClientCertificate, HostAddresses, TrustCache, explain_certificate_error, panic_text,
 };
 
-use super::client_certificate::read_identity;
-use super::tls::with_system_roots;
+use super::tls::{read_identity, with_system_roots};
 use crate::names::{LOCKS, Names};
 
 /// Timeout of a connection attempt. The operating system's default is several minutes.
@@ -31,6 +30,10 @@ const KEEPALIVE: Duration = Duration::from_secs(30);
 const DEFAULTS: &str = "set completion_type = no_chain, sql_select_limit = 18446744073709551615, \
      character_set_client = utf8mb4, character_set_results = utf8mb4, \
      collation_connection = if(@@character_set_connection = 'utf8mb4', @@collation_connection, 'utf8mb4_general_ci')";
+
+/// Ends the remedy for a certificate from an unknown issuer.
+const CA_SETTING: &str = "`ssl_ca` or the option `issuers`. From version 11.4 on, a server without `ssl_cert` generates a certificate that \
+     has no CA: give it one, or set verify_ca=false, with which anyone on the network path can impersonate the server";
 
 /// Minimum size of each connection's cache of prepared statements.
 const CACHED_STATEMENTS: usize = 8;
@@ -60,6 +63,18 @@ pub enum ConnectionError {
         "nearly {LOCKS} connections with this participant's name are open: another process uses the same name"
     )]
     TooMany,
+}
+
+impl ConnectionError {
+    /// Whether the server refused the connection because too many are open, in total or of this user.
+    pub(crate) fn is_connection_limit(&self) -> bool {
+        let Self::Server(mysql_async::Error::Server(error)) = self else {
+            return false;
+        };
+        // 1226 also reports the limits per hour, which closing a connection does not help with.
+        matches!(error.code, 1040 | 1203)
+            || error.code == 1226 && error.message.contains("max_user_connections")
+    }
 }
 
 /// The connection settings of the server.
@@ -194,7 +209,7 @@ fn explain_tls_error(error: mysql_async::Error) -> mysql_async::Error {
              connection string: then anyone on the network path can read and change all data, and impersonate the server"
                 .to_owned()
         }
-        error => match explain_certificate_error(&text, "the option `issuers`") {
+        error => match explain_certificate_error(&text, CA_SETTING) {
             Some(explained) => explained,
             None => return error,
         },

@@ -169,11 +169,6 @@ fn text(error: &(dyn Error + 'static)) -> String {
     }
 }
 
-/// Whether the server refused a connection because too many are open, in total or of this user.
-pub(crate) fn is_connection_limit(error: &mysql_async::Error) -> bool {
-    matches!(code(error), Some(1040 | 1203 | 1226))
-}
-
 /// The code with which the server refused a statement.
 pub(crate) fn code(error: &mysql_async::Error) -> Option<u16> {
     match error {

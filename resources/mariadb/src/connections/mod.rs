@@ -1,7 +1,6 @@
 //! Connections to the server: TLS, pools, open SQL transactions, and the classification of errors.
 
 pub(crate) mod checked;
-pub(crate) mod client_certificate;
 pub(crate) mod connection;
 pub(crate) mod deadline;
 pub(crate) mod failure;
@@ -10,3 +9,4 @@ pub(crate) mod pool;
 pub(crate) mod session;
 pub(crate) mod sql;
 pub(crate) mod tls;
+pub(crate) mod tls_files;

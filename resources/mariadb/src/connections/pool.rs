@@ -14,7 +14,6 @@ use unanimo_participant::database::{IdleConnections, LoginWatch};
 
 use super::checked::CheckedConnection;
 use super::connection::{ConnectionError, Target};
-use super::failure::is_connection_limit;
 use crate::names::Names;
 
 /// A connection that was idle for less than this is assumed to be open, without a check. Servers keep idle connections for at least a
@@ -93,9 +92,7 @@ impl Pool {
             None => match Box::pin(self.logins.record(self.connect())).await {
                 Ok(connection) => (connection, true, false),
                 // The caller may free the server's connections by closing idle ones of other pools.
-                Err(ConnectionError::Server(error)) if is_connection_limit(&error) => {
-                    return Err(error.into());
-                }
+                Err(error) if error.is_connection_limit() => return Err(error),
                 Err(error) => {
                     let released = self.idle.take_released(probe_timeout, |_| false).await;
                     (released.ok_or(error)?.connection, false, false)
@@ -120,6 +117,10 @@ impl Pool {
     /// Fails if the pool has no connection, and cannot log in.
     pub(crate) async fn check_login(&self) -> Result<(), ConnectionError> {
         self.logins.check(&self.idle, self.connect()).await
+    }
+
+    pub(crate) fn has_idle(&self) -> bool {
+        !self.idle.is_empty()
     }
 
     /// Closes the idle connections.

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use mysql_async::{Opts, SslOpts};
+use mysql_async::{ClientIdentity, Opts, SslOpts};
 use rustls::RootCertStore;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::CertificateDer;
@@ -11,13 +11,15 @@ use thiserror::Error;
 use unanimo_core::normalize_pem;
 use unanimo_participant::database::{ClientCertificate, ClientCertificateError};
 
+use super::tls_files::TlsFiles;
+
 /// The TLS settings are unusable.
 #[derive(Debug, Error)]
 pub enum TlsError {
-    /// The file in `issuers` cannot be read, or has no certificate.
-    #[error("cannot read certificates from MariaDbOptions::issuers, {}: {reason}", file.display())]
+    /// The CA file cannot be read, or has no certificate.
+    #[error("cannot read certificates from {} (ssl_ca or MariaDbOptions::issuers): {reason}", file.display())]
     Issuers {
-        /// The path given in `issuers`.
+        /// The path given in `issuers` or `ssl_ca`.
         file: PathBuf,
         /// Why the file yields no certificate.
         reason: String,
@@ -25,7 +27,7 @@ pub enum TlsError {
     /// The system trust store has no CA certificates.
     #[error(
         "no CA certificates found in the system trust store ({reason}). Install them (Debian's package is ca-certificates), or \
-         name a file in MariaDbOptions::issuers"
+         name a file in ssl_ca or MariaDbOptions::issuers"
     )]
     NoSystemIssuers {
         /// Why none could be loaded from the system.
@@ -34,7 +36,7 @@ pub enum TlsError {
     /// The system's CAs are trusted without a check of the host name, although anyone can get a certificate from them.
     #[error(
         "verify_identity=false would accept any public certificate: remove it from the connection string, or name a CA file in \
-         MariaDbOptions::issuers"
+         ssl_ca or MariaDbOptions::issuers"
     )]
     AnyPublicCertificate,
     /// The client certificate in `ssl_cert` and `ssl_key` cannot be used.
@@ -42,25 +44,26 @@ pub enum TlsError {
     ClientCertificate(#[from] ClientCertificateError),
 }
 
-/// TLS settings for these options; none without TLS.
+/// TLS settings for these options; none without TLS. `issuers` replaces the CA file of the URL.
 pub(crate) fn tls(
     opts: &Opts,
     url: &str,
     issuers: Option<&Path>,
-    client_certificate: Option<&ClientCertificate>,
+    files: &TlsFiles,
 ) -> Result<Option<SslOpts>, TlsError> {
     let settings = url.rsplit_once('?').map_or("", |(_, settings)| settings);
     let has = |wanted| settings.split('&').any(|setting| setting == wanted);
     let is_switched_off = has("require_ssl=false");
     let chosen = opts.ssl_opts().cloned();
+    let is_requested = chosen.is_some() || files.issuers.is_some() || files.client_certificate.is_some();
     // Other machines cannot read the traffic of the loopback interface.
-    let is_needed = chosen.is_some() || client_certificate.is_some() || !is_local(opts.ip_or_hostname());
+    let is_needed = is_requested || !is_local(opts.ip_or_hostname());
     if opts.socket().is_some() || is_switched_off || !is_needed {
         return Ok(None);
     }
-    if let Some(files) = client_certificate {
+    if let Some(certificate) = &files.client_certificate {
         // `Target::connect` adds the certificate.
-        files.read(&ring())?;
+        certificate.read(&ring())?;
     }
     // The driver uses the process's default cryptographic provider, and panics if several are compiled in and none is the default. This
     // call fails harmlessly if a default is already set.
@@ -75,7 +78,7 @@ pub(crate) fn tls(
     // quotes the expected name, so expecting the host name `NotValidForName` makes the driver skip the name check, and no other check.
     let is_any_name = chosen.skip_domain_validation() && !chosen.accept_invalid_certs();
     let chosen = chosen.with_danger_tls_hostname_override(is_any_name.then_some("NotValidForName"));
-    let chosen = match issuers {
+    let chosen = match issuers.or(files.issuers.as_deref()) {
         Some(file) => {
             check(file)?;
             // `Target::connect` adds the certificates.
@@ -93,8 +96,14 @@ pub(crate) fn tls(
     deprecated,
     reason = "ring has no post-quantum key exchange, and neither do MariaDB's usual servers"
 )]
-pub(super) fn ring() -> CryptoProvider {
+fn ring() -> CryptoProvider {
     rustls::crypto::ring::default_provider()
+}
+
+/// Reads a client certificate for a new connection. Blocks.
+pub(super) fn read_identity(files: &ClientCertificate) -> Result<ClientIdentity, ClientCertificateError> {
+    let pair = files.read(&ring())?;
+    Ok(ClientIdentity::new(pair.chain_pem.into(), pair.key_pem.into()))
 }
 
 fn is_local(host: &str) -> bool {
@@ -145,7 +154,7 @@ mod tests {
         let checks = |url: &str| {
             let opts = Opts::from_url(url).unwrap();
             // The file is invalid, which is an error only if TLS is used.
-            tls(&opts, url, Some(file.path()), None).is_err()
+            tls(&opts, url, Some(file.path()), &TlsFiles::default()).is_err()
         };
         for (url, expected) in [
             ("mysql://a:b@db.example/shop", true),
@@ -177,9 +186,14 @@ mod tests {
             ("?require_ssl=true&verify_identity=false", (true, false)),
         ] {
             let url = format!("mysql://a:b@db.example/shop{settings}");
-            let chosen = tls(&Opts::from_url(&url).unwrap(), &url, Some(file.path()), None)
-                .unwrap()
-                .unwrap();
+            let chosen = tls(
+                &Opts::from_url(&url).unwrap(),
+                &url,
+                Some(file.path()),
+                &TlsFiles::default(),
+            )
+            .unwrap()
+            .unwrap();
             let skipped = (chosen.skip_domain_validation(), chosen.accept_invalid_certs());
             assert_eq!(skipped, expected, "{url}");
         }
@@ -188,14 +202,14 @@ mod tests {
     #[test]
     fn the_systems_issuers_need_a_check_of_the_name() {
         let url = "mysql://a:b@db.example/shop?verify_identity=false";
-        let refused = tls(&Opts::from_url(url).unwrap(), url, None, None);
+        let refused = tls(&Opts::from_url(url).unwrap(), url, None, &TlsFiles::default());
         assert!(matches!(refused, Err(TlsError::AnyPublicCertificate)));
     }
 
     #[test]
     fn an_unchecked_certificate_needs_no_system_trust_store() {
         let url = "mysql://a:b@db.example/shop?verify_ca=false";
-        let chosen = tls(&Opts::from_url(url).unwrap(), url, None, None)
+        let chosen = tls(&Opts::from_url(url).unwrap(), url, None, &TlsFiles::default())
             .unwrap()
             .unwrap();
         assert!(chosen.root_certs().is_empty());

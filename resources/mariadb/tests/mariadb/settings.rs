@@ -21,7 +21,8 @@ use crate::bindings::assert_binds;
 use crate::holds::id;
 use crate::reserving_processes::ReservingProcess;
 use crate::support::{
-    Script, Scripts, TIMEOUT, World, commit, connect_with_retry, start_server, take_lamp, transaction, yes,
+    Script, Scripts, TIMEOUT, World, abort, commit, connect_with_retry, start_server, take_lamp, transaction,
+    yes,
 };
 
 async fn expect_connect_error(options: MariaDbOptions) -> ConnectError {
@@ -418,6 +419,95 @@ async fn idle_connections_do_not_starve_commits_at_the_user_limit() {
     committed.await.unwrap();
     assert_eq!(world.lamps().await, (19, 1));
     assert!(warnings.contains("Raise max_user_connections"), "{warnings}");
+}
+
+/// The abort kills the session through a connection outside of the pools.
+#[tokio::test]
+async fn idle_connections_do_not_starve_an_abort_at_the_user_limit() {
+    let world = World::new("kill_limit").await;
+    world
+        .run("create user kill_limit@'%' with max_user_connections 24; grant all on kill_limit.* to kill_limit@'%'")
+        .await;
+    let mut options = world.options();
+    options.url = options.url.replace("root@", "kill_limit@");
+    options.lock_timeout = 10 * TIMEOUT;
+    let manager = world.reserving_with(options).await;
+    // Leaves an idle connection for decisions.
+    let redo = yes(&manager, 1, take_lamp()).await;
+    commit(&manager, 1, redo).await;
+    // The server does not notice that a session's client has gone while the session waits for a row lock.
+    let mut blocker = world.connect().await;
+    blocker
+        .query_drop("start transaction; select * from sold for update")
+        .await
+        .unwrap();
+    let operation = Script::new(&["update stock set free = 0", "delete from sold"]).bytes();
+    let waits = "select count(*) from information_schema.processlist where user = 'kill_limit' and info = 'delete from sold'";
+    tokio::select! {
+        vote = manager.prepare(transaction(2), operation) => panic!("{vote:?}"),
+        () = world.wait_until(waits) => {}
+    }
+    world
+        .run("alter user kill_limit@'%' with max_user_connections 2")
+        .await;
+    tokio::time::timeout(TIMEOUT, abort(&manager, 2, None))
+        .await
+        .unwrap();
+    world.run("select * from stock for update nowait").await;
+    assert_eq!(world.lamps().await, (19, 1));
+}
+
+/// Closing idle connections does not help with the limit per hour. At the limit of open connections, those for decisions go last.
+#[tokio::test]
+async fn a_refused_kill_leaves_the_connection_for_decisions_open() {
+    for (name, limit, has_spare) in [
+        ("spare_limit", "max_user_connections 1", true),
+        ("hourly_limit", "max_connections_per_hour 1", false),
+    ] {
+        let world = World::new(name).await;
+        // The server counts a user's connections only if the user has such a limit.
+        let limits = "max_user_connections 100 max_connections_per_hour 1000";
+        world
+            .run(&format!(
+                "create user {name}@'%' with {limits}; grant all on {name}.* to {name}@'%'"
+            ))
+            .await;
+        let mut options = world.options();
+        let url = options.url.replace("root@", &format!("{name}@"));
+        options.url.clone_from(&url);
+        options.lock_timeout = 10 * TIMEOUT;
+        let manager = world.reserving_with(options).await;
+        let harmless = || Script::new(&["update stock set free = free - 1"]).bytes();
+        let redo = [
+            yes(&manager, 1, harmless()).await,
+            yes(&manager, 2, harmless()).await,
+        ];
+        commit(&manager, 1, redo[0].clone()).await;
+        if has_spare {
+            let holds = manager.holds().await.unwrap();
+            holds.hold(&id("cart"), harmless(), 10 * TIMEOUT).await.unwrap();
+        }
+        let mut blocker = world.connect().await;
+        blocker
+            .query_drop("start transaction; select * from sold for update")
+            .await
+            .unwrap();
+        let operation = Script::new(&["insert into sold values ('lamp')"]).bytes();
+        let waits = format!(
+            "select count(*) from information_schema.processlist where user = '{name}' and info like 'insert into sold%'"
+        );
+        tokio::select! {
+            vote = manager.prepare(transaction(3), operation) => panic!("{vote:?}"),
+            () = world.wait_until(&waits) => {}
+        }
+        world.run(&format!("alter user {name}@'%' with {limit}")).await;
+        // Uses up the hour's one login, in case the new limit has reset the count.
+        drop(Conn::from_url(&url).await);
+        manager.abort(transaction(3), None).await.unwrap_err();
+        tokio::time::timeout(TIMEOUT, commit(&manager, 2, redo[1].clone()))
+            .await
+            .unwrap();
+    }
 }
 
 #[tokio::test]

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use local_processes::{make_certificates, rerun_test};
 use tokio::time::{Instant, interval};
-use unanimo_mariadb::{ConnectionError, Connector, MariaDb};
+use unanimo_mariadb::{ConnectionError, Connector, MariaDb, MariaDbOptions};
 
 use crate::support::{TIMEOUT, World, connect_with_retry, start_server};
 
@@ -89,6 +89,23 @@ async fn the_server_certificate_is_verified() {
         error.contains("Access denied") || error.contains("insecure transport"),
         "{error}"
     );
+
+    // The URL's CA file enables TLS, even to a local server. The option replaces that file.
+    let in_url = |name: &str, issuers: Option<&str>| MariaDbOptions {
+        issuers: issuers.map(file),
+        ..options("localhost", &format!("?ssl_ca={}", file(name).display()), name)
+    };
+    for (name, issuers) in [("root.crt", None), ("untrusted/ca.crt", Some("root.crt"))] {
+        connect_with_retry(|| MariaDb::connect_with(in_url(name, issuers))).await;
+    }
+    for (name, expected) in [
+        ("untrusted/ca.crt", "invalid peer certificate"),
+        ("none.pem", "none.pem (ssl_ca"),
+    ] {
+        let refused = MariaDb::connect_with(in_url(name, None)).await;
+        let error = unanimo_core::error_chain(&refused.err().unwrap());
+        assert!(error.contains(expected), "{name}: {error}");
+    }
 
     // A changed CA file needs no restart.
     let changed = file("changed.crt");
