@@ -63,8 +63,7 @@ impl Driver for Sqlx {
         // Reads the files here, because sqlx would skip a PEM block that follows a byte order mark.
         let roots = read_root_pem(trust.as_ref()).await?;
         let key_pair = read_key_pair(self.client_certificate.as_ref()).await?;
-        for url in urls(config, trust.as_ref()) {
-            let mut options = parse(&url)?;
+        let with_files = |mut options: PgConnectOptions| {
             if let Some(roots) = &roots {
                 options = options.ssl_root_cert_from_pem(roots.clone());
             }
@@ -73,7 +72,14 @@ impl Driver for Sqlx {
                     .ssl_client_cert_from_pem(&pair.chain_pem)
                     .ssl_client_key_from_pem(&pair.key_pem);
             }
-            match connect_to(options, config).await {
+            options
+        };
+        for url in urls(config, trust.as_ref()) {
+            let connected = match parse(&url) {
+                Ok(options) => connect_to(with_files(options), config).await,
+                Err(error) => Err(error),
+            };
+            match connected {
                 Ok(connection) => return Ok(connection),
                 Err(error) => failure = error,
             }

@@ -124,9 +124,9 @@ impl<D: Driver> PostgresManager<D> {
         // hours.
         drop(first);
         let for_operations = target.connect(&driver).await?;
-        let operations = Pool::new(driver, target.clone(), options.connections);
+        let operations = Pool::new(driver, target, options.connections).with_low_priority();
         operations.add(for_operations);
-        let pool = Pool::new(own_driver, target, options.finishing_connections);
+        let pool = operations.sibling_with(Arc::new(own_driver), options.finishing_connections);
         let server = Arc::new(Server::new(names, pool));
         if options.shares_journal {
             server.connect_for_records().await?;

@@ -15,6 +15,8 @@ mod cancelled_waits;
 mod client_certificates;
 #[path = "../../../postgres/tests/postgres/cluster.rs"]
 mod cluster;
+#[path = "../../../postgres/tests/postgres/connection_limit.rs"]
+mod connection_limit;
 #[path = "../../../postgres-sqlx/tests/sqlx/copy.rs"]
 mod copy;
 #[path = "../../../postgres-sqlx/tests/sqlx/driver.rs"]

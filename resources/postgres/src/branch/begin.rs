@@ -8,10 +8,10 @@ use tokio_postgres::error::SqlState;
 use unanimo_core::Position;
 use unanimo_participant::TransactionId;
 
-use super::session::{Session, explain_error, has_state};
+use super::session::{Session, explain_error};
 use super::settings::SessionSettings;
 use crate::connections::driver::{BoxError, Driver};
-use crate::connections::failure::Failure;
+use crate::connections::failure::{Failure, has_state};
 use crate::connections::pool::Lease;
 use crate::journal::early_records::{Announcement, EarlyRecord, EarlyRecords};
 use crate::journal::tables;
@@ -132,9 +132,12 @@ impl<D: Driver> SessionStart<D> {
             return Ok(format!("begin; {set_id}"));
         }
         // Drivers name their prepared statements by a counter, so the names may collide with statements that the pooler's other clients
-        // have left in this session.
+        // have left in this session. `deallocate` takes a snapshot, so it gets its own transaction. A pooler runs all statements of one
+        // query in the same session.
         let settings = self.settings.to_sql(Scope::Transaction, &self.application);
-        Ok(format!("begin; deallocate all; {settings}; {set_id}"))
+        Ok(format!(
+            "begin; deallocate all; commit; begin; {settings}; {set_id}"
+        ))
     }
 
     fn into_session(self, record: Option<EarlyRecord>) -> Session<D> {

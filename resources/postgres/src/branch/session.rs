@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 use tokio_postgres::error::SqlState;
-use unanimo_core::{BUSY, RequestHash, causes};
+use unanimo_core::{BUSY, RequestHash};
 use unanimo_participant::{ResourceError, TransactionId};
 
 use super::{commit_guard, standby_barrier};
 use crate::connections::driver::{BoxError, Cause, Driver};
 use crate::connections::echo::Echo;
-use crate::connections::failure::{Failure, is_stale, is_type_mismatch, log_if_fault};
+use crate::connections::failure::{Failure, has_state, is_stale, is_type_mismatch, log_if_fault};
 use crate::connections::pool::Lease;
 use crate::journal::early_records::EarlyRecord;
 use crate::marks::{self, SETTING};
@@ -368,11 +368,6 @@ impl<D: Driver> Session<D> {
 /// Whether the server refuses all statements but a rollback, because an earlier one has failed.
 fn has_failed<D: Driver>(error: &BoxError) -> bool {
     has_state::<D>(error, &SqlState::IN_FAILED_SQL_TRANSACTION)
-}
-
-pub(super) fn has_state<D: Driver>(error: &BoxError, state: &SqlState) -> bool {
-    let cause = causes(&**error).find_map(D::cause);
-    matches!(cause, Some(Cause::Server { code, .. }) if code == state.code())
 }
 
 fn are_marks_missing<D: Driver>(error: &BoxError) -> bool {

@@ -123,33 +123,50 @@ pub(crate) async fn create(
             Err(error) => return Err(error.into()),
         }
     }
-    let role = connection.rows("select current_user").await?;
-    let role = column(role.first(), 0);
-    let grant = format!(
-        "grant select, insert, update, delete on {table} to {}",
-        identifier(role)
-    );
-    Err(ServerError::Table {
-        table,
-        role: role.to_owned(),
-        reason: reason.to_owned(),
-        sql: format!("{statement};\n{grant};"),
-    })
+    let grant = |role: &str| {
+        let role = identifier(role);
+        format!("{statement};\ngrant select, insert, update, delete on {table} to {role};")
+    };
+    Err(refuse(connection, table, reason, grant).await?)
 }
 
 /// Refuses a table whose row-level security has no policy: queries would silently find no rows. Policies are the owner's responsibility.
 async fn check_row_security(connection: &Connection, table: &'static str) -> Result<(), ServerError> {
     let query = format!(
-        "select current_user where row_security_active('{table}') \
-         and not exists (select from pg_policy where polrelid = '{table}'::regclass)"
+        "select 1 where row_security_active('{table}') and not exists (select from pg_policy where polrelid = '{table}'::regclass)"
     );
-    match connection.rows(&query).await?.first() {
-        None => Ok(()),
-        role => Err(ServerError::Table {
-            table,
-            role: column(role, 0).to_owned(),
-            reason: "row-level security hides all its rows".to_owned(),
-            sql: format!("alter table {table} disable row level security;"),
-        }),
+    if connection.rows(&query).await?.is_empty() {
+        return Ok(());
     }
+    let disable = |_: &str| format!("alter table {table} disable row level security;");
+    Err(refuse(
+        connection,
+        table,
+        "row-level security hides all its rows",
+        disable,
+    )
+    .await?)
+}
+
+/// The error for a table that needs an administrator, with the SQL that `remedy` returns for the role. That SQL runs in the table's schema,
+/// because the administrator's session may have another `search_path`.
+async fn refuse(
+    connection: &Connection,
+    table: &'static str,
+    reason: &str,
+    remedy: impl FnOnce(&str) -> String,
+) -> Result<ServerError, tokio_postgres::Error> {
+    let query = format!(
+        "select current_user, current_database(), coalesce((select nspname from pg_class join pg_namespace \
+         on pg_namespace.oid = relnamespace where pg_class.oid = to_regclass('{table}')), current_schema())"
+    );
+    let rows = connection.rows(&query).await?;
+    let [role, database, schema] = [0, 1, 2].map(|index| column(rows.first(), index));
+    let (schema, remedy) = (identifier(schema), remedy(role));
+    Ok(ServerError::Table {
+        table,
+        role: role.to_owned(),
+        reason: format!("{reason} in the database {database}"),
+        sql: format!("set search_path = {schema};\n{remedy}\nreset search_path;"),
+    })
 }

@@ -38,7 +38,8 @@ pub trait Driver: Sized + Send + Sync + 'static {
     ///
     /// # Errors
     ///
-    /// The files cannot be used. The default implementation refuses every certificate.
+    /// The driver has no client certificates, as in the default implementation. It may also report unusable files here, or leave that to
+    /// [`connect`](Self::connect).
     fn with_client_certificate(self, _certificate: &ClientCertificate) -> Result<Self, TlsError> {
         Err(TlsError::NoClientCertificates)
     }

@@ -152,6 +152,12 @@ pub(crate) fn is_type_mismatch<D: Driver>(error: &(dyn Error + 'static)) -> bool
     matches!(causes(error).find_map(D::cause), Some(Cause::Server { code, .. }) if CODES.contains(&&*code))
 }
 
+/// Whether the server's error is in the chain of a driver's error, and has this `SQLSTATE`.
+pub(crate) fn has_state<D: Driver>(error: &BoxError, state: &SqlState) -> bool {
+    let cause = causes(&**error).find_map(D::cause);
+    matches!(cause, Some(Cause::Server { code, .. }) if code == state.code())
+}
+
 /// Whether the server refused a statement with this code.
 pub(crate) fn has_code(error: &tokio_postgres::Error, code: &SqlState) -> bool {
     error.code() == Some(code)

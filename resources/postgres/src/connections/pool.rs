@@ -9,10 +9,13 @@ use std::time::Duration;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout, timeout_at};
+use tokio_postgres::error::SqlState;
 use unanimo_participant::database::{IdleConnections, LoginWatch};
 
 use super::cache_expiry::CacheExpiry;
 use super::driver::{BoxError, Driver};
+use super::failure::has_state;
+use super::spare_connections::SpareConnections;
 use super::target::{ConnectionError, Target};
 
 /// Finds a session of this run that has waited for a synchronous standby for most of a statement's timeout. Resets the role, because the
@@ -31,6 +34,10 @@ pub(crate) struct Pool<D: Driver> {
     pub(crate) size: usize,
     /// Whether its commits may wait for a synchronous standby.
     waits_for_standbys: bool,
+    /// Shared by a pool and its siblings.
+    spare: Arc<SpareConnections>,
+    /// Whether its idle connections are among the spare ones.
+    is_spare: bool,
     /// The total number of connections opened, including closed ones.
     opened: AtomicUsize,
     logins: LoginWatch,
@@ -91,11 +98,17 @@ pub(crate) enum NoConnection {
 
 impl<D: Driver> Pool<D> {
     pub(crate) fn new(driver: D, target: Target, size: usize) -> Self {
+        Self::sharing(Arc::new(driver), target, size, Arc::default())
+    }
+
+    fn sharing(driver: Arc<D>, target: Target, size: usize, spare: Arc<SpareConnections>) -> Self {
         Self {
-            driver: Arc::new(driver),
+            driver,
             target,
             size,
             waits_for_standbys: true,
+            spare,
+            is_spare: false,
             opened: AtomicUsize::new(0),
             logins: LoginWatch::default(),
             permits: Arc::new(Semaphore::new(size)),
@@ -111,22 +124,26 @@ impl<D: Driver> Pool<D> {
 
     /// Opens a connection in advance.
     pub(crate) async fn open(&self) -> Result<(), ConnectionError> {
-        self.add(self.target.connect(&*self.driver).await?);
+        let connected = self.target.connect(&*self.driver).await;
+        self.add(connected.inspect_err(|error| self.make_room(error))?);
         Ok(())
     }
 
     /// A pool with its own connections to the same server.
     pub(crate) fn sibling(&self, size: usize) -> Self {
-        Self {
-            driver: Arc::clone(&self.driver),
-            target: self.target.clone(),
-            size,
-            waits_for_standbys: true,
-            opened: AtomicUsize::new(0),
-            logins: LoginWatch::default(),
-            permits: Arc::new(Semaphore::new(size)),
-            idle: Arc::default(),
-        }
+        self.sibling_with(Arc::clone(&self.driver), size)
+    }
+
+    /// Like [`sibling`](Self::sibling), with another driver.
+    pub(crate) fn sibling_with<E: Driver>(&self, driver: Arc<E>, size: usize) -> Pool<E> {
+        Pool::sharing(driver, self.target.clone(), size, Arc::clone(&self.spare))
+    }
+
+    /// Lets the siblings close this pool's idle connections when the server's connection limit keeps them from logging in.
+    pub(crate) fn with_low_priority(mut self) -> Self {
+        self.spare.add(&self.idle);
+        self.is_spare = true;
+        self
     }
 
     /// Makes the pool replace lost connections even while a synchronous standby is down. All commits on this pool must be asynchronous.
@@ -148,9 +165,9 @@ impl<D: Driver> Pool<D> {
 
     /// Fails if the pool has no connection, and cannot log in.
     pub(crate) async fn check_login(&self) -> Result<(), ConnectionError> {
-        self.logins
-            .check(&self.idle, self.target.connect(&*self.driver))
-            .await
+        let log_in = self.target.connect(&*self.driver);
+        let checked = self.logins.check(&self.idle, log_in).await;
+        checked.inspect_err(|error| self.make_room(error))
     }
 
     /// Waits until fewer than `size` connections are in use, and returns an idle one or opens one.
@@ -184,7 +201,8 @@ impl<D: Driver> Pool<D> {
                 Ok(connection) => (IdleConnection::new(connection), false),
                 Err(error) => {
                     let released = self.idle.take_released(probe_timeout, Self::is_closed).await;
-                    (released.ok_or(error)?, true)
+                    let released = released.ok_or(error);
+                    (released.inspect_err(|error| self.make_room(error))?, true)
                 }
             },
         };
@@ -226,6 +244,17 @@ impl<D: Driver> Pool<D> {
         Ok(connection)
     }
 
+    /// Closes the spare connections if the connection limit has left the caller without a connection. The caller logs in at its next retry,
+    /// because the server ends sessions asynchronously.
+    fn make_room(&self, error: &ConnectionError) {
+        if let ConnectionError::Server(error) = error
+            && !self.is_spare
+            && has_state::<D>(error, &SqlState::TOO_MANY_CONNECTIONS)
+        {
+            self.spare.close();
+        }
+    }
+
     async fn take_idle(&self, within: Duration) -> Option<IdleConnection<D::Connection>> {
         let probe = |mut idle: IdleConnection<D::Connection>| async move {
             D::run(&mut idle.connection, "select 1").await.ok()?;
@@ -252,5 +281,48 @@ impl<C> Lease<C> {
         });
         // Released last, so that the next user finds the connection.
         drop(self.permit);
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use local_processes::PostgresServer;
+
+    use super::*;
+    use crate::connections::sql::TokioPostgres;
+
+    const TIMEOUT: Duration = Duration::from_secs(120);
+
+    #[tokio::test]
+    async fn spare_connections_stay_open_if_a_released_connection_serves_the_caller() {
+        let folder = tempfile::tempdir().unwrap();
+        let server = PostgresServer::start(&folder.path().join("server"), &[]).unwrap();
+        let pool = |url: &str| {
+            let target = Target::new(url.parse().unwrap(), None, None);
+            Pool::new(TokioPostgres::new(None).unwrap(), target, 1)
+        };
+        let url = server.url("postgres");
+        let mut admin = pool(&url).take(TIMEOUT).await.ok().unwrap();
+        let mut run = async |sql: &str| TokioPostgres::run(&mut admin.connection, sql).await.unwrap();
+        run("create role limited login").await;
+        let operations = pool(&url.replace("postgres@", "limited@")).with_low_priority();
+        let decisions = operations.sibling(2);
+        // Repeats if the refused login takes so long that the pool does not look for a released connection.
+        for _ in 0..20 {
+            run("alter role limited connection limit -1").await;
+            operations.take(TIMEOUT).await.ok().unwrap().release();
+            let in_use = decisions.take(TIMEOUT).await.ok().unwrap();
+            run("alter role limited connection limit 0").await;
+            let (taken, ()) = tokio::join!(biased; decisions.take(TIMEOUT), async { in_use.release() });
+            if taken.is_ok() {
+                assert!(
+                    operations.take(TIMEOUT).await.is_ok(),
+                    "the spare connection is closed"
+                );
+                return;
+            }
+        }
+        panic!("the released connection was never reused");
     }
 }

@@ -67,7 +67,7 @@ impl<D: Driver> Sessions<D> {
             failover,
             decisions: operations.sibling(options.finishing_connections),
             decision_queue: DecisionQueue::new(options.finishing_connections),
-            holds: operations.sibling(options.connections),
+            holds: operations.sibling(options.connections).with_low_priority(),
             operations,
             prepared_watch: PreparedWatch::default(),
             early_records,

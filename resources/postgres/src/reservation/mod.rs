@@ -43,6 +43,10 @@ const REDO: &[u8] = &[2];
 /// has to store the choice in a table of the service. The key is [`Sql::transaction`] or, if the service uses [`Holds`], a field of the
 /// operation. The confirms of all holds in one order share an SQL transaction.
 ///
+/// The methods must not set an isolation level, because the library's statements may precede them: a `confirm` or `cancel` that does fails
+/// on every retry. Set `default_transaction_isolation` for the database user instead, unless several processes share the journal behind a
+/// pooler, where their promises would get serialisation failures.
+///
 /// ```no_run
 /// use serde::Deserialize;
 /// use unanimo_postgres::{BoxError, Reservation, Sql, Vote};

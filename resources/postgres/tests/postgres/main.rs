@@ -26,6 +26,7 @@ mod all_rules_reserving;
 mod bindings;
 mod cancelled_begins;
 mod cancelled_waits;
+mod connection_limit;
 mod crashes;
 mod deferred_triggers;
 mod documented;

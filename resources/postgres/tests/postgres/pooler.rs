@@ -16,8 +16,8 @@ use crate::support::{
     Plan, Plans, SERVER, Script, TIMEOUT, World, commit, connect, take_seat, transaction, vote, yes,
 };
 
-/// Runs PgBouncer, and ends it when this process ends for any reason.
-const GUARD: &str = r#"PATH=$PATH:/usr/sbin; pgbouncer -q "$1" & read -r _; kill "$!"; wait"#;
+/// Runs PgBouncer, and kills it when this process ends for any reason. After `SIGTERM`, version 1.23 or later would wait for its clients.
+const GUARD: &str = r#"PATH=$PATH:/usr/sbin; pgbouncer -q "$1" & read -r _; kill -s KILL "$!"; wait"#;
 
 /// What puts the test's schema on the `search_path`. PgBouncer refuses the startup option that the other tests use.
 #[derive(Clone, Copy)]
@@ -252,6 +252,20 @@ async fn an_operation_may_set_its_search_path_behind_a_pooler() {
     let redo = yes(&postgres, 1, Script::new(&script).bytes()).await;
     commit(&postgres, 1, redo).await;
     assert_eq!(world.taken().await, [1]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_operation_may_set_its_isolation_level_behind_a_pooler() {
+    let (_pooler, world) = Pooler::start("pooled_level", "transaction").await;
+    let postgres = world.start().await;
+    let script = [
+        "set transaction isolation level serializable",
+        "insert into seats values (1, current_setting('transaction_isolation'))",
+    ];
+    let redo = yes(&postgres, 1, Script::new(&script).bytes()).await;
+    commit(&postgres, 1, redo).await;
+    let level = world.client.query_one("select traveller from seats", &[]).await;
+    assert_eq!(level.unwrap().get::<_, String>(0), "serializable");
 }
 
 /// `set search_path to default` returns to the role's path, which lacks the library's tables.

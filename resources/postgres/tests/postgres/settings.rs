@@ -168,7 +168,10 @@ async fn a_privilege_error_includes_the_grant_statement() {
         let ConnectError::Server(ServerError::Table { sql, .. }) = &error else {
             panic!("{error}");
         };
-        world.client.batch_execute(sql).await.unwrap();
+        assert!(error.to_string().contains("in the database postgres"), "{error}");
+        // An administrator's session does not have the service's path.
+        let as_administrator = format!("set search_path = public; {sql}");
+        world.client.batch_execute(&as_administrator).await.unwrap();
         let manager = Postgres::connect_with(options.clone())
             .await
             .unwrap()
@@ -203,14 +206,17 @@ async fn row_level_security_without_a_policy_is_refused() {
     options.url = options.url.replace("postgres@", "hidden_rows@");
     run("create role hidden_rows login; grant all on schema hidden_rows to hidden_rows").await;
     Postgres::connect_with(options.clone()).await.unwrap();
-    let hide = "alter table unanimo_marks enable row level security, force row level security";
+    let hide = "alter table hidden_rows.unanimo_marks enable row level security, force row level security";
     run(hide).await;
     let error = connect_error(options.clone()).await;
     let ConnectError::Server(ServerError::Table { sql, .. }) = &error else {
         panic!("{error}");
     };
-    for remedy in [sql, "create policy all_rows on unanimo_marks using (true)"] {
-        run(&format!("{hide}; {remedy}")).await;
+    for remedy in [
+        sql,
+        "create policy all_rows on hidden_rows.unanimo_marks using (true)",
+    ] {
+        run(&format!("{hide}; set search_path = public; {remedy}")).await;
         Postgres::connect_with(options.clone()).await.unwrap();
     }
 }
