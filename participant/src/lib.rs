@@ -26,6 +26,7 @@
 //!         Ok(Preparation::No { reason: "out of stock".to_owned() })
 //!     }
 //!     async fn commit(&self, _: TransactionId, redo: Bytes) -> Result<Durable, ResourceError> {
+//!         // A real service skips a transaction that it has applied, because this call may be repeated after a crash.
 //!         self.left.fetch_sub(i64::from(redo[0]), Ordering::SeqCst);
 //!         Ok(Durable::Already)
 //!     }
@@ -100,7 +101,7 @@
 //! The state machine of a branch is [`unanimo_core::Branch`]; this crate gives it inputs, and executes its effects in order. A
 //! branch in flight is in memory and in the journal. A finished one moves to the branch table, in batches, once its record is
 //! durable; replay restores whatever the table loses in a crash. A bookmark in the table lets a start skip the part of the
-//! journal that the table covers; the readme shows why that loses no prepared branch.
+//! journal that the table covers; `participant/README.md` shows why that loses no prepared branch.
 //!
 //! Coordinators send the watermark below which transactions are closed (R7). In the background the participant makes it
 //! durable, drops finished branches below it from the branch table, and releases the beginning of the journal up to the

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 /// Marker that a fault's description puts before each quoted log line of an expected panic.
 pub(crate) const EXPECTED_PANIC: &str = "; expected panic: ";
 
-/// The evidence that a fault took effect.
+/// What a fault caused: a description for the report, and a typed response for the checkers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FaultEffect {
     /// The observation, for the report.
@@ -46,7 +46,6 @@ impl From<String> for FaultEffect {
 }
 
 impl Response {
-    /// An effect with this response.
     pub(super) fn described_as(self, description: String) -> FaultEffect {
         FaultEffect {
             description,

@@ -90,10 +90,10 @@ pub enum StoreError {
     /// The certificate cannot be used.
     #[error(transparent)]
     Certificate(#[from] CredentialsError),
-    /// The database cannot be used.
+    /// The store cannot connect to PostgreSQL.
     #[error(transparent)]
     Postgres(#[from] unanimo_postgres::ConnectError),
-    /// The database cannot be used.
+    /// The store cannot connect to MariaDB.
     #[error(transparent)]
     MariaDb(#[from] unanimo_mariadb::ConnectError),
     /// The participant failed to start.

@@ -23,14 +23,14 @@ pub struct Link<S> {
 #[derive(Debug)]
 struct State<S> {
     session: Option<S>,
-    last: Option<Failure>,
+    last_failure: Option<Failure>,
 }
 
 impl<S> Default for Link<S> {
     fn default() -> Self {
         let state = State {
             session: None,
-            last: None,
+            last_failure: None,
         };
         Self {
             state: Mutex::new(state),
@@ -51,7 +51,7 @@ impl<S: Session> Link<S> {
         if let Some(session) = state.session.as_ref().filter(|session| session.is_open()) {
             return Ok(session.clone());
         }
-        if let Some(failure) = &state.last
+        if let Some(failure) = &state.last_failure
             && self.failures.load(Ordering::Acquire) != failures
         {
             // Another caller's attempt has failed while this one waited for the lock. If each of hundreds of callers made its own attempt
@@ -63,7 +63,7 @@ impl<S: Session> Link<S> {
         match &opened {
             Ok(session) => state.session = Some(session.clone()),
             Err(failure) => {
-                state.last = Some(failure.clone());
+                state.last_failure = Some(failure.clone());
                 self.failures.fetch_add(1, Ordering::Release);
             }
         }

@@ -125,7 +125,10 @@ async fn joined_work_is_aborted_at_its_deadline() {
         world.recorder.holds() == [long]
     })
     .await;
-    eventually("expired", || participant.statistics().joins_expired == 2).await;
+    eventually("both short branches expire", || {
+        participant.statistics().joins_expired == 2
+    })
+    .await;
     tokio::time::sleep(Duration::from_secs(25)).await;
     eventually("the long branch releases its holds", || {
         world.recorder.holds().is_empty()
@@ -185,7 +188,10 @@ async fn a_branch_with_an_operation_in_flight_votes_no() {
     world.recorder.hold(Call::Extend);
     let (task_world, task_participant) = (world.clone(), participant.clone());
     let joining = tokio::spawn(async move { join(&task_world, &task_participant, tx, "yes").await });
-    eventually("extending", || world.recorder.count(Call::Extend, tx) == 1).await;
+    eventually("the resource manager runs extend", || {
+        world.recorder.count(Call::Extend, tx) == 1
+    })
+    .await;
     let busy = join(&world, &participant, tx, "yes").await.unwrap_err();
     assert!(
         matches!(busy, JoinError::Busy) && busy.changed_nothing(),
@@ -419,7 +425,10 @@ async fn an_oversized_redo_releases_the_holds_of_the_last_operation_too() {
         .await
         .unwrap_err();
     assert!(error.to_string().contains("redo has"), "{error}");
-    eventually("released", || participant.statistics().in_flight == 0).await;
+    eventually("the participant releases the branch", || {
+        participant.statistics().in_flight == 0
+    })
+    .await;
     assert_eq!(world.recorder.violations(), [] as [&str; 0]);
     assert_eq!(world.recorder.holds(), []);
 }
