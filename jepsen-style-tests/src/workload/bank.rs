@@ -15,13 +15,15 @@ use crate::history::{Call, Step, Style};
 
 /// Maximum number of members in a transfer.
 const MAX_MEMBERS: usize = 5;
-/// Percentage of each kind of operation. The rest are one-shot transfers. An audit locks all accounts, so audits are rare.
-const AUDITS: u32 = 1;
+/// Percentage of each kind of operation. The rest are one-shot transfers.
 const REFUSED: u32 = 6;
 const LOCAL: u32 = 10;
 const INTERACTIVE: u32 = 12;
 const UNANSWERED: u32 = 2;
 const AFTER_BEGIN: u32 = 1;
+/// One out of this many operations is an audit. It locks all accounts, and stalls the other clients for about a second, so more frequent
+/// audits would mostly replace transfers by lock timeouts.
+const ONE_AUDITS_IN: u32 = 400;
 /// The client crashes in one out of this many operations, and its locks are held until the deadline. This is kept rare, because those locks
 /// block other clients.
 const ONE_LEAVES_LOCKS_IN: u32 = 400;
@@ -62,10 +64,11 @@ impl Work for BankClient {
                 ClientRequest::from(self.interactive_transfer()).crash(ClientCrash::AfterCalls),
             );
         }
+        if self.random.random_ratio(1, ONE_AUDITS_IN) {
+            return audit(self.layout).into();
+        }
         let mut choice = PercentChoice::draw(&mut self.random);
-        if choice.is(AUDITS) {
-            audit(self.layout).into()
-        } else if choice.is(REFUSED) {
+        if choice.is(REFUSED) {
             self.refused_transfer().into()
         } else if choice.is(LOCAL) {
             self.local_transfer().into()

@@ -167,7 +167,9 @@ fn the_bank_has_transfers_of_every_size_audits_refusals_and_crashed_clients() {
     }
     assert_eq!(sizes.keys().copied().collect::<Vec<_>>(), [1, 2, 3, 4, 5]);
     assert!(sizes.values().all(|count| *count > DRAWN / 10), "{sizes:?}");
-    assert!(audits > DRAWN / 50 && refused > DRAWN / 10, "{audits} {refused}");
+    // One operation in 400 is an audit: 20 are expected.
+    assert!((10..40).contains(&audits), "{audits}");
+    assert!(refused > DRAWN / 10, "{refused}");
     // Of 160 accounts, 32 at each participant, the hot one is in more than 4% of the transfers.
     assert!(
         hot * 25 > client_requests.len(),
