@@ -70,7 +70,7 @@ pub(crate) fn lock(names: &Names, hold: &HoldId) -> String {
     )
 }
 
-/// Stores which transaction has promised the hold.
+/// Records the transaction that has promised the hold.
 pub(crate) fn promise(names: &Names, hold: &HoldId, transaction: TransactionId) -> String {
     format!(
         "update {TABLE} set transaction = '{transaction}' where {}",

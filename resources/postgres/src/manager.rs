@@ -148,7 +148,7 @@ impl<D: Driver> PostgresManager<D> {
     ///
     /// The function runs in an SQL transaction. Its changes are committed if it votes Yes, and all other participants do so as well. A Yes
     /// without changes counts as `ReadOnly`. An error is a No. A constraint violation is a final No; after a lock conflict, the No's reason
-    /// says that a retry may succeed.
+    /// indicates that a retry may succeed.
     ///
     /// The function is cloned for each operation, with its captured values.
     #[must_use]

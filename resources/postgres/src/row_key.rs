@@ -6,7 +6,7 @@
 
 use crate::scope::Scope;
 
-/// Positions per bucket. Within a bucket most updates leave the index alone (heap-only tuples).
+/// Positions per bucket. Within a bucket most updates do not change the index (heap-only tuples).
 const BUCKET_POSITIONS: u32 = 256;
 
 /// Returns a row if the table has buckets.
@@ -39,7 +39,7 @@ impl RowKey {
             // Not `=`: an update that has waited for the row's lock rechecks the condition on a version that may be in a later bucket.
             //
             // The series has one row, but the planner assumes 1,000, and so reads the index backwards. For a single expected row it may
-            // choose a sort, which visits all buckets. A setting would not do, because a pooler does not keep it.
+            // choose a sort, which visits all buckets. A planner setting does not suffice, because a pooler does not keep it.
             Self::NameAndBucket => format!(
                 "participant = {participant} and bucket >= (select bucket from unanimo_participants, generate_series(bucket, bucket) \
                  where participant = {participant} order by bucket desc limit 1)"

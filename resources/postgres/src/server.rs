@@ -159,7 +159,7 @@ impl Server {
     }
 
     /// Waits until all earlier commits and rollbacks are durable. An abort that finds no promise needs this, because an earlier attempt may
-    /// have been interrupted while it waited for the synchronous standbys. A failover would then bring the promise back. Only a shared
+    /// have been interrupted while it waited for the synchronous standbys. A failover would then make the promise reappear. Only a shared
     /// journal recovers from that, because the promise's record reappears with it.
     pub(crate) async fn flush(&self) -> Result<(), ResourceError> {
         self.rows(&marks::barrier()).await.map(drop)
@@ -205,7 +205,7 @@ impl Server {
     /// Kills the sessions of another process, without waiting, and returns their number. Uses the connection for heartbeats, because the
     /// others may be blocked by these sessions.
     ///
-    /// Spares the commits that it sees waiting for a synchronous standby, because a kill would show them to readers before they are
+    /// Skips commits that are seen waiting for a synchronous standby, because a kill would make them visible before they are
     /// replicated. Votes and acknowledgements do not rely on this: they wait for the standby themselves.
     pub(crate) async fn fence(&self, process: &str) -> Result<usize, ResourceError> {
         let all = self.sessions_named(&self.names.application_of(process));
@@ -372,7 +372,7 @@ impl Server {
             Err(NoConnection::Busy) => return Err(unavailable("timed out waiting for a free connection")),
             Err(NoConnection::Failed(error)) => return Err(unavailable(error)),
         };
-        // Leaves the settings alone behind a pooler, where `check_pooler` has verified that there is no statement timeout.
+        // Does not change the settings behind a pooler, where `check_pooler` has verified that there is no statement timeout.
         if lease.is_new && !lease.is_pooled {
             // If the statement timeout interrupted a commit that waits for a synchronous standby, the server would report success. The
             // database user's default isolation level is meant for operations, so it is overridden: above `read committed`, two processes

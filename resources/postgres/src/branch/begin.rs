@@ -59,7 +59,7 @@ impl<D: Driver> SessionStart<D> {
         announcement: Announcement,
     ) -> Result<Option<Session<D>>, Failure> {
         let lock = names.lock_key(self.transaction);
-        // Behind a pooler, a failure would pass the session to another client with the lock.
+        // Behind a pooler, a failure would pass the session to another client while the session still holds the lock.
         if !self.lease.is_pooled {
             self.apply_settings().await?;
             let (key, sent) = (lock.cast_signed().to_string(), Instant::now());

@@ -10,7 +10,7 @@ use crate::connections::driver::Driver;
 use crate::connections::failure::Failure;
 use crate::server::{Server, TIMEOUT};
 
-/// Rolls back a refused branch, and returns its No. After an error the participant has to abort the branch.
+/// Rolls back a refused branch, and returns its No vote. After an error the participant has to abort the branch.
 pub(crate) async fn refuse<D: Driver>(
     server: &Server,
     refused: Failure,

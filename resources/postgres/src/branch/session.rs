@@ -330,7 +330,7 @@ impl<D: Driver> Session<D> {
         Ok(())
     }
 
-    /// Rolls back after a service's method, which may have left a query running or the driver confused by a `COPY`. Kills the session if
+    /// Rolls back after a service's method, which may have left a query running or a `COPY` unfinished. Kills the session if
     /// the rollback fails or exceeds [`ROLLBACK_GRACE`]. The kill misses a session that has lost its `application_name`.
     ///
     /// After a refused commit or prepare the rollback may take longer, and its failure is an error despite the kill: the refusal may have
@@ -377,7 +377,8 @@ fn are_marks_missing<D: Driver>(error: &BoxError) -> bool {
     code == SqlState::UNDEFINED_TABLE.code() && message.contains(marks::TABLE)
 }
 
-/// The error's code does not suffice, because a deferred trigger of the service may raise the same.
+/// Whether the global identifier or the mark already exists. The error code does not suffice, because a deferred trigger of the service may
+/// raise the same code.
 fn was_prepared_before<D: Driver>(error: &BoxError, global_id: &str) -> bool {
     let Some(Cause::Server {
         code, table, message, ..

@@ -17,7 +17,7 @@ const MIN_VERSION: usize = 130_000;
 /// The SQL expression for the WAL timeline of a primary.
 pub(super) const TIMELINE: &str = "left(pg_walfile_name(pg_current_wal_lsn()), 8)";
 
-/// What the checks found on a server that can keep promises.
+/// The results of the checks, for a server that can store promises durably.
 pub(crate) struct CheckedServer {
     /// Set if the server has too few slots for prepared transactions. A service with reservations needs no slots.
     pub(crate) too_few_slots: Option<WrongSetting>,
@@ -93,7 +93,7 @@ pub(crate) async fn check(
     })
 }
 
-/// Reads how the shared journal keys the participant's row, and warns if that is slow.
+/// Reads the key of the participant's row in the shared journal, and warns if the key has no bucket, which is slow.
 pub(crate) async fn check_row_key(connection: &Connection) -> Result<RowKey, ServerError> {
     if !connection.rows(HAS_BUCKETS).await?.is_empty() {
         return Ok(RowKey::NameAndBucket);

@@ -78,7 +78,7 @@ impl<D: Driver> FailoverCheck<D> {
         Ok(())
     }
 
-    /// Checks the server that the connections for decisions reach.
+    /// Checks the server through a connection of the decision pool.
     pub(crate) async fn check_server(&self) -> Result<(), ResourceError> {
         let rows = self.server.rows(&read_source(self.start.kind().table())).await?;
         let columns = [0, 1, 2].map(|index| column(rows.first(), index).to_owned());

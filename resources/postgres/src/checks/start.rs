@@ -51,7 +51,7 @@ impl StartCheck {
         }
     }
 
-    /// The kind of promises with which the participant has started. Prepared transactions before the start.
+    /// The kind of promises with which the participant has started. Defaults to prepared transactions before the start.
     pub(crate) fn kind(&self) -> PromiseKind {
         self.promises.get().copied().unwrap_or(PromiseKind::Prepared)
     }

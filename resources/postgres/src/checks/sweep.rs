@@ -52,7 +52,7 @@ impl<D: Driver> PromiseSweep<D> {
         sweep(participant, interval, aborts, check, self.metrics.failed_sweeps()).await;
     }
 
-    /// Checks the promises, and updates the metrics. Does not roll back those that have reappeared, because this run may have committed
+    /// Checks the promises, and updates the metrics. Does not roll back promises that have reappeared, because this run may have committed
     /// them.
     async fn check_promises(&self) -> Result<(), ResourceError> {
         let before = self.branches.promised();

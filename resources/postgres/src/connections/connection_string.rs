@@ -29,7 +29,7 @@ pub enum UrlError {
         /// What the connection string gives for `sslmode`.
         value: String,
     },
-    /// The system's issuers are trusted without a check of the host name, although anyone can get a certificate from them.
+    /// The string trusts the system's CAs without a host name check, although an attacker can get a certificate from them.
     #[error(
         "sslmode={value} in the connection string is too weak for the system's CA certificates: use sslmode=verify-full, or name \
          a CA file in sslrootcert"

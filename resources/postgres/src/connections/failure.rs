@@ -145,7 +145,7 @@ pub(crate) fn is_stale<D: Driver>(error: &(dyn Error + 'static)) -> bool {
     causes(error).any(|one| D::routine(one) == Some("RevalidateCachedQuery"))
 }
 
-/// Whether the error is one that a cached statement gets after a migration has replaced the type of a parameter. Faulty SQL gets the same.
+/// Whether the error may come from a cached statement whose parameter type a migration has replaced. Faulty SQL causes the same errors.
 pub(crate) fn is_type_mismatch<D: Driver>(error: &(dyn Error + 'static)) -> bool {
     // No such assignment, cast, or operator; "cache lookup failed for type".
     const CODES: [&str; 4] = ["42804", "42846", "42883", "XX000"];

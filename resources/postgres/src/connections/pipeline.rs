@@ -16,7 +16,7 @@ use super::sql::Sql;
 /// Maximum statements of a pipeline. Each may need its own forced write, and the last one waits for all of them.
 const MAX_DEPTH: usize = 8;
 
-/// How long a pipeline accepts statements. Keeps later statements away from a connection that hangs.
+/// How long a pipeline accepts statements. Prevents later statements from queueing on a hung connection.
 const MAX_AGE: Duration = Duration::from_millis(10);
 
 /// The pipelines of a pool that accept statements.

@@ -36,7 +36,7 @@ pub(crate) struct Pool<D: Driver> {
     waits_for_standbys: bool,
     /// Shared by a pool and its siblings.
     spare: Arc<SpareConnections>,
-    /// Whether its idle connections are among the spare ones.
+    /// Whether its siblings may close its idle connections at the server's connection limit.
     is_spare: bool,
     /// The total number of connections opened, including closed ones.
     opened: AtomicUsize,

@@ -96,7 +96,7 @@ impl Sql {
         self.record_result(sql, row).await
     }
 
-    /// The connection, for everything else: `COPY`, several statements, savepoints.
+    /// The underlying client, for other uses: `COPY`, several statements, savepoints.
     pub fn client(&self) -> &Client {
         self.unconfirmed.fetch_add(1, Ordering::Relaxed);
         // The recorded cause could become stale: the caller may roll back to a savepoint, and errors on the raw client are not recorded.

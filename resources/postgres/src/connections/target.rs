@@ -321,7 +321,7 @@ async fn connect_to_host<C, F: Future<Output = Result<C, BoxError>>>(
         }
         log_in(within, connect(host))
     };
-    // No refusal is final: the server may be a standby, or still starting.
+    // Tries the next address after any refusal: the server may be a standby, or still starting.
     addresses.connect(log_in_at, |_| false).await
 }
 

@@ -235,7 +235,7 @@ impl<D: Driver> Database<D> {
         Ok(vote)
     }
 
-    /// Prepares the transaction. After this the server keeps it through any crash.
+    /// Prepares the transaction, which then survives any crash.
     pub(crate) async fn promise(&self, transaction: TransactionId) -> Result<Preparation, ResourceError> {
         let Some(mut session) = self.branches.take_open(transaction) else {
             return Ok(no(format!("{BUSY} the branch has no open SQL transaction")));
@@ -328,8 +328,8 @@ impl<D: Driver> Database<D> {
         self.journal.end_interrupted(transaction).await
     }
 
-    /// Like [`roll_back_open`](Self::roll_back_open), but gives up behind a statement that the service has abandoned. The branch then
-    /// counts as interrupted.
+    /// Like [`roll_back_open`](Self::roll_back_open), but times out if a statement that the service has abandoned blocks the rollback. The
+    /// branch then counts as interrupted.
     async fn roll_back_within_grace(&self, transaction: TransactionId) -> bool {
         timeout(ROLLBACK_GRACE, self.roll_back_open(transaction)).await == Ok(true)
     }

@@ -68,7 +68,7 @@ impl<D: Driver> JournalClient<D> {
         }
     }
 
-    /// Stores that the cluster has confirmed the generation.
+    /// Records that the cluster has confirmed the generation.
     pub(crate) async fn confirm(
         &self,
         generation: Generation,
@@ -178,7 +178,8 @@ impl<D: Driver> JournalClient<D> {
         Ok(())
     }
 
-    /// Stores a heartbeat, fences silent processes, and begins a new generation if the server has restarted or the tables are a copy.
+    /// Stores a heartbeat, fences processes whose heartbeat is overdue, and begins a new generation if the server has restarted or the
+    /// tables are a copy.
     pub(super) async fn read_shared_state(
         &self,
         address: &str,
@@ -241,8 +242,8 @@ impl<D: Driver> JournalClient<D> {
         Ok(!peers.is_empty())
     }
 
-    /// Kills the sessions of a silent process. Deletes its row last, so that another process can repeat an interrupted call, and also after
-    /// a refused kill, which every heartbeat would repeat.
+    /// Kills the sessions of a process whose heartbeat is overdue. Deletes its row last, so that another process can retry an interrupted
+    /// call. Deletes the row even if the server refuses the kill, because otherwise every heartbeat would retry the kill.
     async fn fence(&self, process: &str, address: &str) -> Result<(), ResourceError> {
         let names = &self.server.names;
         log_fencing(&names.participant, address, self.server.fence(process).await);

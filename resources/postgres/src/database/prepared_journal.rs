@@ -108,7 +108,8 @@ impl<D: Driver> PreparedJournal<D> {
                 self.0.branches().record(transaction);
                 return Ok((RecordResult::At(witness), VoteBatch::new()));
             }
-            // Otherwise the group commit would find a duplicate, which a refusal would keep as the record of an earlier Yes.
+            // Deletes the unclaimed record. Otherwise the group commit would find a duplicate, and a refused promise would keep its record
+            // as if it belonged to an earlier Yes.
             self.0
                 .journal()
                 .delete_unused_records(|one| one == transaction)

@@ -1,7 +1,7 @@
 //! Avoids a priority inversion in the pool for operations, if several processes share a journal.
 //!
 //! After a failover the coordinator may repeat a Prepare that another process has promised. The duplicate would queue for a connection
-//! behind operations that wait for the locks of that very promise. So queued operations watch the server's prepared transactions, with one
+//! behind operations that wait for the locks of that same promise. So queued operations poll the server's prepared transactions, with one
 //! query for all of them.
 
 use std::collections::BTreeSet;

@@ -22,7 +22,7 @@ use crate::journal::early_records::EarlyRecords;
 use crate::options::PostgresOptions;
 use crate::server::{Server, TIMEOUT};
 
-/// The lock timeout of decisions and holds. A decision is then retried.
+/// The lock timeout of decisions and holds. The participant retries a decision that times out.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(crate) struct Sessions<D: Driver> {

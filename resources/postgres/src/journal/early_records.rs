@@ -2,7 +2,7 @@
 //!
 //! This saves the round trip between the operation and `PREPARE TRANSACTION`, during which the branch holds row locks. A record alone
 //! promises nothing, and the next clean-up deletes an unused one. Speculation pauses until that clean-up if a record was not used. Under
-//! load, where [group commit](super::records) is cheaper, it pauses until a whole interval between two clean-ups has been quiet.
+//! load, where [group commit](super::records) is cheaper, it pauses until the load has stayed low from one clean-up to the next.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -12,9 +12,9 @@ use unanimo_core::table::Witness;
 use unanimo_core::{Generation, Position, RequestHash};
 use unanimo_participant::{Bytes, TransactionId};
 
-/// A promise does not use an older record. A copy of the data that ends between a record and its `PREPARE TRANSACTION` has the promise's
-/// position, so the cluster accepts it (R11), and only the Commit reports the lost promise. This limits the operation's share of that
-/// window.
+/// Maximum age of a record that a promise may claim. A copy of the data that ends between a record and its `PREPARE TRANSACTION` has the
+/// promise's position, so the cluster accepts it (R11), and only the Commit reports the lost promise. This limit bounds how much a slow
+/// operation widens that window.
 const MAX_AGE: Duration = Duration::from_millis(10);
 
 /// The state of speculation in this process. Clones share it.

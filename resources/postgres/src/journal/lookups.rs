@@ -49,8 +49,8 @@ pub(crate) fn find_promise(names: &Names, transaction: TransactionId) -> String 
     format!("set transaction isolation level read committed; {is_prepared}; {promise}; {journal}")
 }
 
-/// Returns a row if the transaction has a reservation or a mark, or is closed, so that its mark may be deleted. Also if the data is not
-/// registered, because an old copy may lack the mark.
+/// Returns a row if the transaction has a reservation or a mark, or is closed, in which case its mark may have been deleted. Also returns a
+/// row if the data is not registered, because an old copy may lack the mark.
 pub(crate) fn find_effects(names: &Names, kind: PromiseKind, transaction: TransactionId) -> String {
     let (table, participant, own_row) = (kind.table(), literal(&names.owner()), own_row(names));
     let began_here = began_here();

@@ -108,9 +108,10 @@ pub(crate) fn claim_kind(names: &Names, kind: &str) -> String {
     )
 }
 
-/// Writes a heartbeat, with an asynchronous commit, and reads the state that all processes share, and the silent processes.
+/// Writes a heartbeat, with an asynchronous commit, and reads the shared state and the processes whose heartbeat is overdue.
 ///
-/// Resets heartbeats in the future. After the server's clock has stepped back, a dead process would count as alive until it catches up.
+/// Resets heartbeats whose timestamp is in the future. Otherwise, after the server's clock has stepped back, a dead process would count as
+/// alive until the clock catches up.
 pub(crate) fn heartbeat(names: &Names, address: &str) -> String {
     let (participant, process) = (literal(&names.owner()), names.incarnation);
     let (address, began_here, own_row) = (literal(address), began_here(), own_row(names));
@@ -129,7 +130,7 @@ pub(crate) fn heartbeat(names: &Names, address: &str) -> String {
     )
 }
 
-/// Deletes the row of a process that is still silent. If the process resumes, it inserts the row again.
+/// Deletes the row of a process whose heartbeat is still overdue. If the process resumes, it inserts the row again.
 pub(crate) fn evict(names: &Names, process: &str) -> String {
     format!(
         "set local synchronous_commit = off; delete from unanimo_processes where process = {} and ctid = any(array(select ctid {}))",
@@ -174,7 +175,7 @@ pub(crate) fn begin_generation(names: &Names, known: Option<u64>) -> String {
     }
 }
 
-/// Stores that the cluster has confirmed the generation.
+/// Records that the cluster has confirmed the generation.
 pub(crate) fn confirm(names: &Names, generation: u64, identity: Option<ClusterIdentity>) -> String {
     let own_row = own_row(names);
     let identity = identity.map_or("null".to_owned(), |identity| format!("'{identity}'"));

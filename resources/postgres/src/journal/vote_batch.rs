@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-/// Linger: the longest wait of a vote for the others.
+/// Linger: how long a vote waits for the other votes of its batch.
 const LINGER: Duration = Duration::from_millis(8);
 
 /// A barrier with one clone for each branch that is still preparing. A branch that fails drops its clone.

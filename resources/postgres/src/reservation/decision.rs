@@ -19,7 +19,7 @@ use crate::server::{Server, TIMEOUT};
 
 const DONE: Echo = Echo("done");
 
-/// What the decision does with a reservation.
+/// The effect of the decision on a reservation.
 #[derive(Clone, Copy)]
 pub(super) enum End {
     Confirm,
@@ -112,7 +112,7 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
                 session.end();
                 Ok(true)
             }
-            // The service's method has ended the SQL transaction itself, so a retry would repeat whatever it has committed.
+            // The service's method has ended the SQL transaction itself, so a retry would repeat the changes that it has committed.
             Err(Failure::Refused(reason)) if reason == ENDED => Err(ResourceError::promise_lost(ENDED)),
             Err(failure) => Err(failure.into()),
         }

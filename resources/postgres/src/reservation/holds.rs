@@ -228,7 +228,7 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
 
     /// Releases expired holds if they may have caused a refusal with this reason.
     pub(super) async fn make_room(&self, reason: &str) -> Option<HoldSearch> {
-        // The retry would repeat the changes that the reserve has committed.
+        // A retry would repeat the changes that the service's `reserve` has committed.
         if reason == ENDED {
             return None;
         }

@@ -43,9 +43,9 @@ const REDO: &[u8] = &[2];
 /// has to store the choice in a table of the service. The key is [`Sql::transaction`] or, if the service uses [`Holds`], a field of the
 /// operation. The confirms of all holds in one order share an SQL transaction.
 ///
-/// The methods must not set an isolation level, because the library's statements may precede them: a `confirm` or `cancel` that does fails
-/// on every retry. Set `default_transaction_isolation` for the database user instead, unless several processes share the journal behind a
-/// pooler, where their promises would get serialisation failures.
+/// The methods must not set an isolation level, because the library's statements may precede them: a `confirm` or `cancel` that sets one
+/// fails on every retry. Set `default_transaction_isolation` for the database user instead, unless several processes share the journal
+/// behind a pooler, where their promises would get serialisation failures.
 ///
 /// ```no_run
 /// use serde::Deserialize;
@@ -101,8 +101,8 @@ pub trait Reservation<C = Sql>: Send + Sync + 'static {
     ///
     /// # Errors
     ///
-    /// An error is a No. A constraint violation is a final No; after a lock timeout or a deadlock, the No's reason says that a retry may
-    /// succeed.
+    /// An error is a No. A constraint violation is a final No; after a lock timeout or a deadlock, the No's reason indicates that a retry
+    /// may succeed.
     fn reserve(
         &self,
         sql: &mut C,
@@ -111,8 +111,8 @@ pub trait Reservation<C = Sql>: Send + Sync + 'static {
 
     /// Applies the operation's visible effects.
     ///
-    /// If the process freezes or is cut off meanwhile, the server keeps the method's row locks for 30 s, or until another process of
-    /// a shared journal fences it.
+    /// If the process freezes or is partitioned from the server meanwhile, the server keeps the method's row locks for 30 s, or until
+    /// another process of a shared journal fences it.
     ///
     /// # Errors
     ///
@@ -152,7 +152,7 @@ impl<R, D: Driver> Clone for Reservations<R, D> {
     }
 }
 
-/// What an operation asks for.
+/// A parsed operation.
 enum Request<O> {
     /// A new reservation.
     Operation(O),
