@@ -45,8 +45,8 @@ pub(crate) enum Command {
         #[command(subcommand)]
         command: Cert,
     },
-    /// Show all nodes and participants of a cluster, and what needs attention. The exit code is 0 if nothing does, 3 if something does, 4
-    /// if there is no leader, and 1 if no node answers.
+    /// Show all nodes and participants of a cluster, and any problems. The exit code is 0 if there are no problems, 3 if there are, 4 if
+    /// there is no leader, and 1 if no node answers.
     Status {
         /// Nodes of the cluster, as host:port. One of them has to answer.
         #[arg(default_value = ANY_NODE)]

@@ -28,7 +28,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 /// down, the copy could take its place.
 const COPY_EXIT_CODE: u8 = 78;
 
-/// How long an exiting process waits for blocking tasks, which an unreachable network disk may block forever.
+/// How long an exiting process waits for blocking tasks, which an unreachable network disk may block indefinitely.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The certificate with which a command calls a node.

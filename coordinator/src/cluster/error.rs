@@ -24,9 +24,9 @@ pub enum BootstrapError {
         /// The peer that knows it.
         peer: String,
     },
-    /// The data folder says that this node is part of a cluster, but its log is gone.
+    /// The data folder marks this node as part of a cluster, but its log is missing.
     #[error(
-        "the data folder says that node {node} is part of a cluster, but its log is empty. If `unanimo restore` or `recover` was interrupted \
+        "the data folder marks node {node} as part of a cluster, but its log is empty. If `unanimo restore` or `recover` was interrupted \
          here, empty the folder and repeat the command. Otherwise files were deleted or replaced: mount the node's own folder if it is \
          elsewhere, and never one from a backup; or replace the node: add an empty one under a new id (`unanimo add-node`), and remove \
          node {node} (`unanimo remove-node`)"
@@ -48,7 +48,7 @@ pub enum BootstrapError {
     },
     /// This node runs at the address that is configured for another node.
     #[error(
-        "the configuration says that this is node {node}, but it runs at {address}, the address of node {other}. Correct \
+        "according to the configuration this is node {node}, but it runs at {address}, the address of node {other}. Correct \
          `node`, `listen` or `peers` in it"
     )]
     WrongAddress {

@@ -1,6 +1,6 @@
 //! Formats counts for human-readable output, with the correct singular or plural.
 
-/// A count and what it counts, such as `1 entry` or `2 entries`.
+/// A count with its noun, such as `1 entry` or `2 entries`.
 pub(super) fn format_count(count: u64, one: &str, many: &str) -> String {
     let noun = if count == 1 { one } else { many };
     format!("{count} {noun}")

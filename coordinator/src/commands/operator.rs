@@ -189,7 +189,7 @@ impl Operator {
         self.call(async |mut node| node.get_status(request).await).await
     }
 
-    /// The status of the node, or the error with which a process at its address answers. None if nothing answers.
+    /// The status of the node, or the error with which a process at its address answers. None if no process answers.
     pub(super) async fn probe(&self) -> Option<Result<v1::GetStatusReply, String>> {
         let request = v1::GetStatusRequest {
             omit_participants: true,

@@ -109,7 +109,7 @@ impl Draft {
         self.findings.sources().replaced().to_vec()
     }
 
-    /// The configuration, if nothing is wrong with it. `file` appears in the error.
+    /// The configuration, if it is valid. `file` appears in the error.
     pub(crate) fn finish(mut self, file: &Path) -> Result<Config, ConfigError> {
         let findings = std::mem::take(&mut self.findings);
         value_or_problems(self.complete(), findings, file)

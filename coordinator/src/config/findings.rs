@@ -4,7 +4,7 @@ use std::fmt;
 
 use super::sources::{Source, Sources};
 
-/// Something wrong with one setting.
+/// A problem with one setting.
 #[derive(Debug)]
 struct Problem {
     source: Source,

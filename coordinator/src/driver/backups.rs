@@ -18,8 +18,8 @@ pub(crate) enum BackupRefusal {
     #[error(transparent)]
     Driver(#[from] DriverError),
     #[error(
-        "the cluster has no identity yet, so participants could not tell a restored one from it: run `unanimo upgrade finish` once all \
-         nodes run this version"
+        "the cluster has no identity yet, so participants could not distinguish a restored one from it: run `unanimo upgrade finish` \
+         once all nodes run this version"
     )]
     NoIdentity,
     #[error("{limit} backups are in progress, which is the maximum: wait for them, or end those that hang")]

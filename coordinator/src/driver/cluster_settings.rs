@@ -25,20 +25,20 @@ use crate::raft::{MembershipError, NodeId};
 const FIRST_LEVELS_TIMEOUT: Duration = Duration::from_secs(5);
 const LEVEL_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// What is missing below [`Level::SETTINGS`].
+/// The limitations of a cluster below [`Level::SETTINGS`].
 const WITHOUT_SETTINGS: &str = "decisions and idempotency keys expire based on the transaction id's timestamp and the leader's configured \
                                 window, and a cluster that lost all data is indistinguishable from this one";
-/// What is missing below [`Level::SHARED_JOURNAL`].
+/// The limitations of a cluster below [`Level::SHARED_JOURNAL`].
 const WITHOUT_SHARED_JOURNAL: &str = "services whose processes share their journal are not registered";
 
-/// What is missing below [`Level::AUDIT`].
+/// The limitations of a cluster below [`Level::AUDIT`].
 const WITHOUT_AUDIT_TRAIL: &str =
     "operator commands are logged only by the node that receives them, and no certificate can be revoked";
 
-/// What is missing below [`Level::OWNERSHIP`].
+/// The limitations of a cluster below [`Level::OWNERSHIP`].
 const WITHOUT_OWNERSHIP: &str = "clients that choose the same idempotency key share it";
 
-/// What is missing below [`Level::RECOVERY`].
+/// The limitations of a cluster below [`Level::RECOVERY`].
 const WITHOUT_RECOVERY: &str = "the participants of a lost cluster cannot be accepted";
 
 /// Why a setting of the cluster was not changed.
@@ -75,8 +75,8 @@ pub(crate) enum SettingError {
     NoAuditTrail(Level),
     /// Leaders of earlier versions do not know that the cluster replaces another one.
     #[error(
-        "the cluster is at level {0}, and a leader of an earlier version could abort what the lost cluster has committed: run `unanimo \
-         upgrade finish` once all nodes run this version; nothing was changed"
+        "the cluster is at level {0}, and a leader of an earlier version could abort the lost cluster's committed transactions: run \
+         `unanimo upgrade finish` once all nodes run this version; nothing was changed"
     )]
     CannotReplace(Level),
     /// The revocation list is full, or the caller's certificate has used up its share of the list.
@@ -332,7 +332,7 @@ impl Driver {
         Ok(())
     }
 
-    /// Removes a participant that will not come back.
+    /// Removes a participant permanently.
     pub(crate) async fn remove_participant(&self, participant: ParticipantId) -> Result<(), SettingError> {
         let shared = &self.shared;
         shared.leader.term()?;

@@ -123,7 +123,7 @@ pub(crate) enum DriverError {
     /// An operator wants to abort a transaction that is neither decided nor active on this leader.
     #[error(
         "transaction {transaction} is neither decided nor active, so it is not aborted: all its members may have prepared, and their \
-         votes decide as soon as one of them inquires. If no member inquires, nothing holds locks for it"
+         votes decide as soon as one of them inquires. If no member inquires, no member holds locks for it"
     )]
     NotVoting { transaction: TransactionId },
     /// The participant runs from an old copy of its data (R11).

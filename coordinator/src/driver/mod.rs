@@ -1,9 +1,9 @@
 //! The driver: runs transactions on the leader, from the request to the last acknowledgement.
 //!
 //! The protocol itself is [`unanimo_core::Transaction`]; the driver executes its effects. [`requests`] answers clients and in-doubt
-//! participants; one task runs one transaction ([`transaction`]); [`participant_calls`] calls the members; [`state`] has what the tasks
-//! share, such as the proposer of Raft entries; [`operators`] serves operators; and [`takeover`] lets a new leader resume the work of the
-//! previous one.
+//! participants; one task runs one transaction ([`transaction`]); [`participant_calls`] calls the members; [`state`] has the parts that the
+//! tasks share, such as the proposer of Raft entries; [`operators`] serves operators; and [`takeover`] lets a new leader resume the work of
+//! the previous one.
 //!
 //! Nothing in memory is needed for safety. A leader may lose all of it at any time: decisions are in the table (R1, R2),
 //! prepared branches are in the participants' journals (R3), and missing votes are requested again (R6).

@@ -34,7 +34,8 @@ impl Drop for PendingRegistration<'_> {
 
 impl Driver {
     /// Records the addresses of a participant and the end position of its journal (R11). A wildcard host, such as `0.0.0.0`, is replaced by
-    /// `origin`, the host that sent the registration. Returns the position that has overtaken a renewal, if any.
+    /// `origin`, the host that sent the registration. If a renewal differs from the table only by an earlier position, returns the table's
+    /// position.
     pub(crate) async fn register(
         &self,
         registering: RegisterMessage,

@@ -143,8 +143,8 @@ impl Sweep {
             };
         }
         for (transaction, record) in page {
-            // Deliberately exceeds the limit by one. Only above the limit does a task whose member is unreachable hand its delivery back
-            // to the sweep, which makes room for other deliveries.
+            // Deliberately exceeds the limit by one. A task whose member is unreachable returns its delivery to the sweep only above the
+            // limit, and that makes room for other deliveries.
             if shared.usage.is_over_completing_limit() {
                 return CHECK_INTERVAL;
             }

@@ -1,4 +1,4 @@
-//! The names, labels and meanings of all metrics. `docs/operations/metrics.md` says what to conclude from each, and a test
+//! The names, labels and meanings of all metrics. `docs/operations/metrics.md` explains how to interpret each, and a test
 //! compares the two.
 
 use metrics::{Unit, counter, gauge, histogram};
@@ -97,7 +97,7 @@ const ALL: [Metric; 38] = {
             LEADER_KNOWN,
             Gauge,
             Unit::Count,
-            "1 if this node hears from a leader, or leads with a majority, else 0.",
+            "1 if this node receives a leader's heartbeats, or leads with a majority, else 0.",
         ),
         metric(
             LEADER_CHANGES,
@@ -127,7 +127,7 @@ const ALL: [Metric; 38] = {
             PEER_SILENT,
             Gauge,
             Unit::Seconds,
-            "Time since this leader last heard from the other node. 0 at followers.",
+            "Time since the other node last replied to this leader. 0 at followers.",
         ),
         metric(
             LOG_SYNC_TIME,

@@ -201,7 +201,7 @@ struct Node {
 }
 
 impl Node {
-    /// Shuts the node down. `result` says why it stops; only a node that has not failed hands over its leadership.
+    /// Shuts the node down. `result` is the reason; only a node that has not failed hands over its leadership.
     async fn stop(self, result: Result<(), RunError>) -> Result<(), RunError> {
         self.readiness.stop();
         let timeout = if result.is_ok() {

@@ -24,7 +24,7 @@ struct Disk {
 /// In bytes. Zeros if the system does not provide them, as in a simulation.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct DiskSpace {
-    /// What this process may still write.
+    /// The space that this process may still use.
     pub(crate) available: u64,
     pub(crate) size: u64,
 }

@@ -22,8 +22,8 @@ const MAX_COMMAND_BYTES: usize = 48 * 1024;
 /// to apply an entry. Beyond it, records count with their maximum size, so the proposer splits the batch.
 const MAX_RECORD_LOOKUPS: usize = 1024;
 
-/// Refuses commands that do not fit into one entry. `encoded` is their size in the log. The functions look up the sizes of a registration
-/// and of a decision record in the table, and are called only if the maximum sizes do not fit.
+/// Refuses commands that do not fit into one entry. `encoded` is their size in the log. `registration_bytes` and `record_bytes` look up
+/// sizes in the table, and are called only if the maximum sizes do not fit.
 pub(super) fn check(
     commands: &[Command],
     encoded: usize,

@@ -41,8 +41,8 @@ const SNAPSHOT_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A handle to this node's replica of the decision table. Clones share one replica.
 ///
-/// Reads are local and show what this node has applied. A record that is found is valid on every node, because decisions never change. The
-/// absence of a record is conclusive only after a [`read_barrier`](Self::read_barrier).
+/// Reads are local and see only the entries that this node has applied. A record that is found is valid on every node, because decisions
+/// never change. The absence of a record is conclusive only after a [`read_barrier`](Self::read_barrier).
 #[derive(Clone)]
 pub(crate) struct Replica {
     pub(super) shared: Arc<ReplicaState>,
@@ -271,8 +271,8 @@ impl Replica {
         self.shared.leadership.subscribe()
     }
 
-    /// Whether this node leads, or has heard from its leader within two election timeouts. In contrast, [`leadership`](Self::leadership)
-    /// keeps naming a dead leader until another is elected.
+    /// Whether this node leads, or has received a message from its leader within two election timeouts. In contrast,
+    /// [`leadership`](Self::leadership) keeps naming a dead leader until another is elected.
     pub(crate) fn has_live_leader(&self) -> bool {
         let silence = Duration::from_millis(2 * self.shared.options.election_max_ms);
         let leadership = self.shared.leadership.borrow();

@@ -47,7 +47,7 @@ pub enum CertError {
     Taken {
         /// The folder that the name maps to.
         folder: PathBuf,
-        /// What the folder belongs to, as text for the message.
+        /// The role or authority that the folder belongs to, as text for the message.
         owner: String,
     },
     /// A client's old certificate is missing or unreadable, so the renewal cannot tell which participants the client may use.

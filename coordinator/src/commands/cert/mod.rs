@@ -108,7 +108,7 @@ impl CertCommand {
     ///
     /// # Errors
     ///
-    /// The message says what to do. Existing files are unchanged, except for those to be replaced.
+    /// The message names the remedy. Existing files are unchanged, except for those to be replaced.
     pub fn run(self) -> Result<String, CertError> {
         let (role, change) = match self {
             Self::Init {

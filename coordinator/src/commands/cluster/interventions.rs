@@ -6,7 +6,7 @@ use unanimo_proto::{Outcome, v1};
 use super::{ClusterOperator, OperatorError};
 
 impl ClusterOperator {
-    /// Aborts a transaction that waits for votes. Returns what was done, as text.
+    /// Aborts a transaction that waits for votes. Returns a report.
     pub async fn abort(&self, transaction: TransactionId, reason: String) -> Result<String, OperatorError> {
         let request = v1::AbortVotingRequest {
             cluster: String::new(),
@@ -29,7 +29,7 @@ impl ClusterOperator {
     }
 
     /// Marks a decision as applied at a participant whose data an operator has changed by hand, or ends the delivery of an abort to a
-    /// participant that is gone. Returns what was done, as text.
+    /// participant that is gone. Returns a report.
     pub async fn settle(
         &self,
         transaction: TransactionId,

@@ -14,14 +14,15 @@ pub(super) enum NoLeader {
         answering: usize,
         voters: usize,
     },
-    /// This machine reaches no majority, for example because it uses a forwarded port, but a reachable node hears from this leader.
+    /// This machine reaches no majority, for example because it uses a forwarded port, but a reachable node receives this leader's
+    /// heartbeats.
     Unreachable {
         leader: u64,
     },
     /// The other nodes name this leader, which does not answer this machine.
     Silent {
         leader: u64,
-        /// Whether one of the other nodes still hears from the leader.
+        /// Whether one of the other nodes still receives the leader's heartbeats.
         is_live: bool,
     },
     Electing,
@@ -63,7 +64,7 @@ impl NoLeader {
         })
     }
 
-    /// The id of a leader that does not answer this machine, but that another node still hears from.
+    /// The id of a leader that does not answer this machine, but whose heartbeats another node still receives.
     pub(super) fn live_leader(self) -> Option<u64> {
         match self {
             Self::Unreachable { leader }
@@ -86,14 +87,14 @@ impl NoLeader {
         }
     }
 
-    /// What an operator can do.
+    /// The remedy, for an operator.
     pub(super) fn remedy(self) -> &'static str {
         match self {
             Self::NotFormed => {
                 "start all nodes that the configuration files name as peers; see their logs for the cause"
             }
             Self::NoMajority { .. } => {
-                "start the nodes that do not answer, or repair their network, and delete nothing. If they are lost for good, see \
+                "start the nodes that do not answer, or repair their network, and delete nothing. If they are permanently lost, see \
                  docs/operations/runbook.md, \"Lost majority\""
             }
             Self::Unreachable { .. } => {

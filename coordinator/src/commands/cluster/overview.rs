@@ -67,7 +67,7 @@ impl ClusterOperator {
     /// None if the transaction has ended since it was listed.
     async fn explain(&self, status: &ClusterStatus, listed: v1::TransactionStatus) -> Option<Explanation> {
         let transaction: TransactionId = listed.transaction.parse().ok()?;
-        // Looks the transaction up, because the list does not say what its members wait for.
+        // Looks the transaction up, because the list omits what its members wait for.
         let known = match self.find(&status.view, transaction).await {
             Ok(found) => found?,
             Err(_) => listed,

@@ -12,8 +12,8 @@ use super::{ClusterOperator, OperatorError};
 use crate::commands::cert::replaced_certificates;
 
 impl ClusterOperator {
-    /// Revokes a certificate on all nodes, or accepts it again with `undo`. `certificate` is its folder or its serial number. Returns
-    /// what was done, as text.
+    /// Revokes a certificate on all nodes, or accepts it again with `undo`. `certificate` is its folder or its serial number. Returns a
+    /// report.
     pub async fn revoke_certificate(&self, certificate: &str, undo: bool) -> Result<String, OperatorError> {
         // Parsed before any call, so that a wrong name is reported even if no node answers.
         let (serial, expires) = revoked_certificate(certificate, undo)?;
@@ -63,7 +63,7 @@ fn revoked_certificate(
         principal.is_ok_and(|principal| principal.role().kind() == RoleKind::Node)
     };
     if undo && read.uris().iter().any(is_of_node) {
-        let remedy = "a node's certificate stays revoked, because a peer that misses the undo could refuse it for ever: renew it with \
+        let remedy = "a node's certificate stays revoked, because a peer that misses the undo could refuse it indefinitely: renew it with \
                       `unanimo cert node ID --replace`";
         return Err(failed(remedy.to_owned()));
     }

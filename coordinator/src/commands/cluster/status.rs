@@ -1,4 +1,4 @@
-//! `unanimo status`: all nodes of a cluster, its participants, and what needs attention.
+//! `unanimo status`: all nodes of a cluster, its participants, and any problems.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -162,7 +162,7 @@ impl ClusterStatus {
         }
     }
 
-    /// What needs attention, each with its remedy.
+    /// The problems that need attention, each with its remedy.
     pub(super) fn problems(&self) -> Vec<String> {
         let mut problems = Vec::new();
         if let Some(why) = NoLeader::of(&self.view) {
@@ -178,7 +178,7 @@ impl ClusterStatus {
             let identity = node.status().map_or("", |status| status.identity.as_str());
             problems.push(format!(
                 "node {} at {} belongs to another cluster of the same name, with identity {identity}: if one of the two replaces the \
-                 other, stop the nodes of the replaced one for good",
+                 other, stop the nodes of the replaced one permanently",
                 node.id, node.address
             ));
         }

@@ -51,7 +51,7 @@ fn describe(view: &ClusterView, participants: &[v1::ParticipantStatus]) -> Strin
                 )
             }
             Err(error) => {
-                waits_for.push(format!("start node {id}, or remove it if it is gone for good"));
+                waits_for.push(format!("start node {id}, or remove it if it is permanently gone"));
                 writeln!(text, "node         {id} at {address}: no answer, {error}")
             }
         };

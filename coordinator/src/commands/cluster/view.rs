@@ -214,7 +214,7 @@ fn common_cluster(given: &[NodeView]) -> Result<ShownCluster, OperatorError> {
         let same = identified
             .iter()
             .filter(|other| other.identity == status.identity);
-        // A leader that has lost its majority still reports that it hears from a leader, and so do its remaining followers.
+        // A leader that has lost its majority still reports a live leader, and so do its remaining followers.
         let is_lost = same
             .clone()
             .any(|other| other.node == status.leader && !other.ready);
@@ -266,7 +266,7 @@ mod tests {
         }
     }
 
-    /// A node that hears from this leader; 0 means no leader.
+    /// A node that receives heartbeats from this leader; 0 means no leader.
     fn hearing(leader: u64, node: u64, identity: &str) -> NodeView {
         let mut answer = answer(node, "shop", identity);
         (answer.status.leader, answer.status.hears_leader) = (leader, leader > 0);

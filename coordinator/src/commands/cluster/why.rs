@@ -1,4 +1,4 @@
-//! `unanimo why`: what a transaction waits for, and what an operator can do.
+//! `unanimo why`: what a transaction waits for, and the remedy.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;

@@ -18,7 +18,7 @@ pub enum BackupError {
     Unusable {
         /// Path of the backup.
         file: PathBuf,
-        /// What is wrong with its contents.
+        /// The defect in its contents.
         source: io::Error,
     },
     /// The file cannot be read. The backup may be intact.
@@ -61,9 +61,9 @@ pub enum BackupError {
     },
     /// The lost cluster had no identity, so participants could not distinguish it from a restored one.
     #[error(
-        "the cluster was at level 0 and had no identity, so its participants could not tell it from a restored one. End the branches in \
-         doubt in the services' data: commit if a member has, or if the initiator knows of a commit. Then form a cluster with a new \
-         name, and give its participants new names and empty folders"
+        "the cluster was at level 0 and had no identity, so its participants could not distinguish it from a restored one. End the \
+         branches in doubt in the services' data: commit if a member has, or if the initiator knows of a commit. Then form a cluster with \
+         a new name, and give its participants new names and empty folders"
     )]
     NoIdentity,
     /// The new node's id was used in the lost cluster.
@@ -132,7 +132,7 @@ pub enum BackupError {
     /// Other nodes of the supposedly lost cluster are still running.
     #[error(
         "the cluster is not lost, because these nodes answer, and may have later decisions: {}. Restart the other nodes. Only if a \
-         majority is gone for good, stop all running nodes and any other service that answers at a node's address. Nothing was written",
+         majority is permanently lost, stop all running nodes and any other service that answers at a node's address. Nothing was written",
         running.join(", ")
     )]
     NotLost {

@@ -79,7 +79,7 @@ pub struct BackupArguments {
 /// The subcommands of `unanimo backup`.
 #[derive(Clone, Debug, Subcommand)]
 enum BackupTask {
-    /// Read a backup, check it, and say what it holds.
+    /// Read a backup, check it, and summarize its contents.
     Verify {
         /// The backup.
         file: PathBuf,
@@ -100,7 +100,7 @@ impl RecoveryCommand {
     ///
     /// # Errors
     ///
-    /// The message says what to do.
+    /// The message names the remedy.
     pub async fn run(self, connector: Arc<dyn Connector>) -> Result<String, Box<dyn Error>> {
         match self {
             Self::Backup(arguments) => arguments.run(connector).await,

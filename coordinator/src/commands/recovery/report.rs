@@ -5,7 +5,7 @@ use std::path::Path;
 
 use crate::raft::{BackupContents, FirstNode, NodeId};
 
-/// What a backup holds.
+/// A summary of a backup's contents.
 pub(super) fn describe(file: &Path, contents: &BackupContents) -> String {
     let BackupContents {
         cluster,
@@ -42,7 +42,7 @@ pub(super) fn describe(file: &Path, contents: &BackupContents) -> String {
     text
 }
 
-/// Where the log of a survivor ends, and what may be missing.
+/// Reports where the log of a survivor ends, and which decisions may be missing.
 pub(super) fn describe_survivor(contents: &BackupContents, node: NodeId, committed: u64) -> String {
     let BackupContents { index, term, .. } = contents;
     let last = contents

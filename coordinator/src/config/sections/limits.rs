@@ -12,8 +12,8 @@ use crate::config::findings::Findings;
 #[serde(default, deny_unknown_fields)]
 pub struct LimitsConfig {
     /// Transactions that may be voting or deciding concurrently. Each is a task on the leader, with a few KiB and its operations.
-    /// Transactions that wait for overdue votes do not count against new transactions whose members have no overdue votes, up to a total of
-    /// twice the limit. The same holds for `in_flight_mib`.
+    /// Transactions that wait for overdue votes count against this limit only when a member of the new transaction has overdue votes. The
+    /// total never exceeds twice the limit. The same holds for `in_flight_mib`.
     pub in_flight: usize,
     /// The total size of the operations of voting transactions, in MiB. They are held in memory until the decision, and 10 000 requests of
     /// maximum size would take 30 GiB.

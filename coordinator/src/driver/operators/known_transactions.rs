@@ -85,7 +85,7 @@ pub(crate) enum MemberProgress {
 }
 
 impl Driver {
-    /// What this node knows about a transaction. The leader also asks the members whose vote or acknowledgement is missing
+    /// This node's view of a transaction. The leader also asks the members whose vote or acknowledgement is missing
     /// to describe their branches.
     pub(crate) async fn transaction(
         &self,
@@ -100,7 +100,7 @@ impl Driver {
         Ok(known)
     }
 
-    /// What this node knows about a transaction, without asking the members about their branches. Takes [`TASK_TIMEOUT`] at most.
+    /// This node's view of a transaction, without asking the members about their branches. Takes [`TASK_TIMEOUT`] at most.
     pub(in crate::driver) async fn known(
         &self,
         transaction: TransactionId,

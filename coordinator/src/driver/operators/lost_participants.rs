@@ -20,7 +20,7 @@ impl Driver {
         let Some(known) = shared.table.registration(&participant)? else {
             return Err(DriverError::UnknownParticipant { participant }.into());
         };
-        // Any id will do, because a participant replies even if it does not know the transaction.
+        // The id is arbitrary, because a participant replies even if it does not know the transaction.
         let any = TransactionId::new(shared.time.wall_clock(), 0);
         let participants = &shared.participants;
         let answers = participants.answers_at(&known.addresses, &participant, any).await;

@@ -1,4 +1,4 @@
-//! What operators see of transactions, and their commands for transactions, participants and certificates.
+//! Operators' queries about transactions, and their commands for transactions, participants and certificates.
 
 mod ages;
 mod decided_transactions;

@@ -41,7 +41,7 @@ pub(crate) enum SettleError {
     },
     #[error(
         "participant {participant} does not answer: {error}. Only its acknowledgement ends the delivery of a commit: once the commit is \
-         forgotten, the participant would abort its branch. Start it, and repeat the command. If it is gone for good, see \
+         forgotten, the participant would abort its branch. Start it, and repeat the command. If it is permanently gone, see \
          docs/operations/runbook.md, \"Lost or old participant data\""
     )]
     Unreachable {
@@ -70,8 +70,8 @@ impl Driver {
         }
     }
 
-    /// Tells a member that an operator has applied the decision to the member's data. Returns the decision. If the member does not answer,
-    /// an abort counts as acknowledged.
+    /// Notifies a member that an operator has applied the decision to the member's data. Returns the decision. If the member does not
+    /// answer, an abort counts as acknowledged.
     pub(crate) async fn settle_branch(
         &self,
         transaction: TransactionId,
@@ -82,7 +82,8 @@ impl Driver {
         let record = shared.table.record(transaction)?;
         let record = record.ok_or(SettleError::Undecided(transaction))?;
         if !record.members.contains(&participant) {
-            // An abort that overtook its request records only the members that its initiator knew, but the task delivers it to all.
+            // An abort that was decided before its request arrived records only the members that its initiator knew, but the task delivers
+            // it to all.
             let progress = shared.progress(transaction).await.map(|(_, progress)| progress);
             if !unacknowledged(&record, progress.as_ref()).contains(&participant) {
                 return Err(SettleError::NotAMember {

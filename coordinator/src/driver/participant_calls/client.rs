@@ -45,7 +45,7 @@ pub(crate) struct Participants {
     affinities: Affinities,
     health: HealthRegistry,
     pub(crate) windows: DeliveryWindows,
-    /// Tells whether the load exceeds `limits.completing`. If so, failed deliveries are left to the sweep, which redelivers from the table.
+    /// Shows whether the load exceeds `limits.completing`. If so, failed deliveries are left to the sweep, which redelivers from the table.
     pub(super) transaction_usage: Arc<TransactionUsage>,
     /// Sent with each call.
     identity: IdentityHeader,

@@ -1,7 +1,7 @@
 //! Health of each participant, judged by the calls of this node.
 //!
 //! The log has one warning when calls start to fail, and one line when they succeed again; `unanimo status` and the metrics show the state
-//! in between. Health says nothing about whether a participant has voted Yes.
+//! in between. Health does not indicate whether a participant has voted Yes.
 
 use std::collections::BTreeMap;
 use std::error::Error;

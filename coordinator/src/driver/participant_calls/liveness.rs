@@ -141,7 +141,7 @@ impl Calls {
     }
 }
 
-/// Resolves to `true` at any reply, and to `false` if the connection breaks. Calls over a broken connection fail by themselves.
+/// Resolves to `true` at any reply, and to `false` if the connection breaks. The transport itself fails the calls over a broken connection.
 async fn probe(mut channel: Channel) -> bool {
     let mut request = http::Request::new(Body::empty());
     *request.method_mut() = http::Method::POST;

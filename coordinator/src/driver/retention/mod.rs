@@ -1,4 +1,4 @@
-//! Retention of decision records and idempotency keys (R7): the leader advances cluster time, and drops what has expired.
+//! Retention of decision records and idempotency keys (R7): the leader advances cluster time, and drops expired entries.
 //!
 //! The rules of cluster time are [`unanimo_core::coordinator::ClusterClock`]. A record is dropped when its transaction is closed, a
 //! retention window has passed since it was recorded, and no member needs it. An idempotency key is dropped when its transaction is

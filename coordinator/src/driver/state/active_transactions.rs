@@ -95,6 +95,6 @@ pub(crate) enum TransactionResult {
     /// This node has lost the leadership before it knew the decision, or the proposal has failed. An inquiry or a retry starts the
     /// transaction again if it is undecided.
     Lost,
-    /// The votes call for an abort, but the lost cluster that this one replaces may have committed the transaction.
+    /// The votes imply an abort, but the lost cluster that this one replaces may have committed the transaction.
     PossiblyCommitted,
 }

@@ -191,7 +191,7 @@ async fn collect(pending: &mut mpsc::Receiver<QueuedCommand>, entry: &mut Vec<Qu
     }
 }
 
-/// Proposes a batch. Splits a batch that is too large for an entry, so that only a command that is too large by itself is refused.
+/// Proposes a batch. Splits a batch that is too large for an entry, so that only a single oversized command is refused.
 async fn propose<F: Future<Output = Result<Vec<CommandResult>, ProposeError>>>(
     entry: Vec<QueuedCommand>,
     propose_entry: impl Fn(Arc<Vec<Command>>) -> F,

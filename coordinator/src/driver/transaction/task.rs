@@ -199,8 +199,8 @@ impl TransactionTask {
         }
     }
 
-    /// Whether nothing is left to wait for. The transaction stays active until its acknowledgements are in the table; otherwise the sweep
-    /// would redeliver its decision.
+    /// Whether the task has finished its work. The transaction stays active until its acknowledgements are in the table; otherwise the
+    /// sweep would redeliver its decision.
     fn is_over(&mut self) -> bool {
         if self.recording.is_some() {
             return false;
@@ -445,7 +445,7 @@ fn linger(votes_took: Duration, in_flight: usize, voting: usize) -> Duration {
 
 impl Drop for TransactionTask {
     fn drop(&mut self) {
-        // This also runs after a panic, so that no initiator waits for ever and the id can be run again.
+        // This also runs after a panic, so that no initiator waits indefinitely and the id can be run again.
         self.release_slot();
         self.shared.leader.running().remove(self.transaction.id());
         self.answer(TransactionResult::Lost);

@@ -87,7 +87,8 @@ impl FirstNode {
         let mut known_nodes = lost.known_nodes.clone();
         known_nodes.insert(self.node.0);
         let settings = lost.settings.map(|settings| Settings {
-            // Keeps out nodes of earlier versions: as the leader such a node would abort what the lost cluster may have committed.
+            // Fences off nodes of earlier versions: as the leader such a node would abort transactions that the lost cluster may have
+            // committed.
             level: settings.level.max(Level::RECOVERY),
             identity: self.identity,
             predecessors: settings.predecessors.with(settings.identity),

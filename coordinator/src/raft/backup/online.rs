@@ -14,7 +14,7 @@ use crate::raft::snapshot::store::SnapshotFile;
 use crate::raft::snapshot::stream::read_piece;
 use crate::raft::{ProposeError, Replica, blocking};
 
-/// Timeout for openraft's metrics to show what the table has applied.
+/// Timeout for openraft's metrics to reach the table's applied position.
 const METRICS_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The bytes of a backup, in order. An error ends the stream.

@@ -1,7 +1,8 @@
 //! Purges the log after each snapshot, except for the entries that the receiver of a snapshot needs.
 //!
 //! openraft's own policy ignores transfers: under load, a follower whose transfer outlasts the retained entries would need one snapshot
-//! after another. A pin ends, because a transfer has a timeout, and its retry sends the newest snapshot.
+//! after another. So each transfer pins the log. The pin is temporary, because a transfer has a timeout, and its retry sends the newest
+//! snapshot.
 //!
 //! Left out: openraft postpones a purge, without a limit, while a replication stream needs its entries.
 
@@ -19,7 +20,7 @@ pub(in crate::raft) async fn run(
 ) {
     let mut purged = 0;
     loop {
-        // Both are cancel-safe.
+        // Both arms are cancel safe.
         tokio::select! {
             biased;
             Ok(()) = snapshot.changed() => {}

@@ -157,7 +157,7 @@ impl Replica {
 
     async fn try_add(&self, node: NodeId, address: String, highest: Level) -> Result<(), MembershipError> {
         self.finish_interrupted_change().await?;
-        // After the barrier the settings include what an earlier leader committed.
+        // After the barrier the settings include all changes that earlier leaders committed.
         self.read_barrier().await?;
         check_level(node, &address, highest, self.settings())?;
         let nodes = BTreeMap::from([(node.0, BasicNode::new(&address))]);
@@ -211,7 +211,7 @@ impl Replica {
         let metrics = self.require_leader()?;
         let membership = &metrics.membership_config;
         if membership.get_node(&node.0).is_none() {
-            // Another leader may have changed the members since. Confirming the leadership also updates the known nodes.
+            // Another leader may have changed the members meanwhile. Confirming the leadership also updates the known nodes.
             self.prove_leadership(metrics.current_term).await?;
             return match self.shared.storage.applied().known_nodes.contains(&node.0) {
                 true => Ok(()),

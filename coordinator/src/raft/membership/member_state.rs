@@ -25,6 +25,8 @@ pub(crate) enum MemberState {
 }
 
 impl Replica {
+    /// The cluster's record of `node`, which is expected at `address`.
+    ///
     /// # Errors
     ///
     /// [`MembershipError::UsedBefore`] for a removed voter.

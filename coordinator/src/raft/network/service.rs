@@ -3,7 +3,7 @@
 //! Refuses messages for another cluster or node, everything before this node is [admitted](super::rejoin_guard), and everything if this
 //! node is a [stale copy](super::stale_copy) of a member.
 //!
-//! Two clusters may have the same name and node ids if they were restored from one backup. Their identities tell them apart.
+//! Two clusters may have the same name and node ids if they were restored from one backup. Their identities distinguish them.
 
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -35,7 +35,7 @@ use crate::raft::types::{NodeId, ReplicaOptions};
 
 type RaftState = openraft::RaftState<TypeConfig>;
 
-/// The gRPC server of this service needs the message limits of [`unanimo_proto::transport`].
+/// Serves Raft's messages. Its gRPC server needs the message limits of [`unanimo_proto::transport`].
 #[derive(Clone)]
 pub(crate) struct RaftService {
     cluster: ClusterId,

@@ -37,8 +37,8 @@ impl SnapshotTransfers {
 }
 
 impl LogPin {
-    /// Keeps the pin for as long again as the transfer took, because the receiver has to fetch the entries of that time. openraft
-    /// retains them only until the first error of its stream.
+    /// Extends the pin by the duration of the transfer, because the receiver has to fetch the entries that were appended during it.
+    /// openraft retains them only until the first error of its stream.
     pub(in crate::raft) fn keep_for_catch_up(self) {
         tokio::spawn(async move {
             sleep(self.begun.elapsed().max(MIN_CATCH_UP)).await;

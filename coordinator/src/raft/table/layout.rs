@@ -189,7 +189,8 @@ pub(in crate::raft) fn record(
 }
 
 /// Upper estimate of the bytes that an acknowledgement rewrites: the record and its index entry. It also holds for an entry that is applied
-/// later, because a record never grows. A missing record may still be written before that.
+/// later, because a record never grows. A missing record counts with the maximum size, because it may be written before the entry is
+/// applied.
 pub(in crate::raft) fn record_bytes(
     table: &dyn Table,
     transaction: TransactionId,

@@ -73,7 +73,7 @@ async fn a_deposed_leader_sends_nothing_under_its_old_vote() {
     assert_eq!(other.received.lock().unwrap().last(), Some(&("pre-vote", 3)));
 }
 
-/// openraft may ask the log for purged entries to replicate, and sends whatever the log returns.
+/// openraft may ask the log for purged entries to replicate, and sends the returned entries unchecked.
 #[tokio::test]
 async fn purged_entries_are_never_skipped_in_replication() {
     let other = StubNode::default();

@@ -63,7 +63,7 @@ fn bad_state(error: impl Display) -> Status {
 }
 
 /// Attached to the error status of a command that may have taken effect, so that the audit trail records an unknown outcome. Callers do not
-/// receive the marker; they read the same fact in the status message.
+/// receive the marker; the status message gives them the same information.
 #[derive(Debug, Error)]
 #[error("the command may have taken effect")]
 struct IndefiniteMarker;

@@ -1,5 +1,5 @@
-//! The public service for initiators and participants: parses calls, passes them to the driver, and forwards to the leader what
-//! only the leader can answer.
+//! The public service for initiators and participants: parses calls, passes them to the driver, and forwards leader-only calls to the
+//! leader.
 
 mod counting;
 mod inquiries;
@@ -36,7 +36,8 @@ use proxy_retry::ProxyAttempt;
 #[derive(Clone)]
 pub(crate) struct CoordinatorService {
     context: Arc<Context>,
-    /// How the stream was opened whose calls this clone serves, if any. A proxy that retries a stream replays its calls.
+    /// If this clone serves the calls of a stream, whether a proxy has retried that stream. A proxy that retries a stream replays its
+    /// calls.
     stream_attempt: ProxyAttempt,
 }
 
@@ -237,7 +238,7 @@ impl Coordinator for CoordinatorService {
             let known = match self.driver.outcome(transaction).await {
                 Ok(Some(decision)) => Known::Outcome(v1::Outcome::from(Outcome(decision))),
                 Ok(None) => Known::Undecided(v1::Undecided {}),
-                // Only the leader may say "undecided", after a read barrier.
+                // Only the leader may reply "undecided", after a read barrier.
                 Err(DriverError::NotLeader) => {
                     let ask = async |mut leader: LeaderClient, request| leader.get_outcome(request).await;
                     return self.forwarder.forward(request, ask).await;

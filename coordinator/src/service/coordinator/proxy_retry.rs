@@ -1,6 +1,6 @@
 //! Keeps a proxy's retry from hiding an attempt that may commit (R13).
 //!
-//! The caller sees only the reply to the proxy's last attempt, so that reply must not say that nothing was started. A proxy that does not
+//! The caller sees only the reply to the proxy's last attempt, so that reply must not claim that nothing was started. A proxy that does not
 //! number its attempts goes undetected, and so does a retry that reaches another cluster.
 
 use tonic::Status;

@@ -146,7 +146,7 @@ fn of_errors(
         Health::Unavailable if member.branch.is_none() && !error.starts_with("DeadlineExceeded") => {
             let if_gone = abort_reason(known).map_or_else(String::new, |_| {
                 format!(
-                    "; if it is gone for good, run `unanimo settle {} --participant {name} --reason TEXT`",
+                    "; if it is permanently gone, run `unanimo settle {} --participant {name} --reason TEXT`",
                     known.transaction
                 )
             });

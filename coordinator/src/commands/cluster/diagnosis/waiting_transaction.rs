@@ -119,7 +119,7 @@ mod tests {
     use super::*;
     use crate::commands::cluster::view::{NodeAnswer, NodeView};
 
-    /// Three voters, of which `answering` answer. If they are a majority, the last of them leads.
+    /// Three voters; those in `answering` are reachable. If they are a majority, the last of them leads.
     fn view(answering: &[u64]) -> ClusterView {
         let leads = |id| answering.len() > 1 && answering.last() == Some(&id);
         let nodes = (1..=3).map(|id| NodeView {

@@ -23,7 +23,7 @@ use crate::raft::types::ReplicaStatus;
 use crate::raft::{Leadership, NodeId, ProposeError, Replica, ReplicaOptions, ReplicaParts, StartError};
 use openraft::async_runtime::watch::WatchReceiver as _;
 
-/// Timeout of every wait, which only a hang exceeds.
+/// Timeout of every wait. Only a hung test exceeds it.
 pub(in crate::raft::tests) const DEADLINE: Duration = Duration::from_secs(60);
 
 /// Address, data folder and options of a node. Survives its restarts.
