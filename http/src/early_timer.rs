@@ -1,7 +1,7 @@
 //! A dummy timer that fires every second while requests arrive, to avoid needless thread wakeups.
 //!
 //! tokio wakes its IO driver thread whenever a new timer expires before all existing ones. In an otherwise idle process the timeouts of
-//! each request would be the earliest timers, and would wake threads that have nothing to do.
+//! each request would be the earliest timers, and would wake idle threads.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};

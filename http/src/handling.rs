@@ -38,8 +38,9 @@ const MAX_BACKOFF: Duration = Duration::from_millis(100);
 /// Minimum timeout for acquiring a database connection. Other requests usually release their connections within milliseconds.
 const CONNECTION_WAIT: Duration = Duration::from_secs(1);
 
-/// How long a response that is not stored waits for its rollback, which may be queued behind a statement that the handler has abandoned.
-/// The rollback continues and keeps its pool slot, because not every server notices a closed connection during a statement.
+/// Timeout of the wait for a rollback, if the response is not stored. The rollback may be queued behind a statement that the handler has
+/// abandoned. After the timeout the rollback continues and keeps its pool slot, because not every server notices a closed connection during
+/// a statement.
 const ROLLBACK_WAIT: Duration = Duration::from_secs(1);
 
 const CLEAN_UP_INTERVAL: Duration = Duration::from_secs(60);
@@ -60,7 +61,7 @@ pub(crate) struct RequestHandler<D: Database> {
     last_clean_up: Mutex<SystemInstant>,
 }
 
-/// Why a request fails.
+/// The cause of a failed request.
 pub(crate) enum Failure<E> {
     Refused(Refusal),
     /// The error of the inner service.

@@ -1,4 +1,4 @@
-//! What identifies a request: its caller, its key and its content.
+//! The identity of a request: its caller, its key and its content.
 
 use std::time::SystemTime;
 

@@ -47,7 +47,7 @@ const WAVE: usize = 16;
 struct Arguments {
     #[command(subcommand)]
     guarantee: Guarantee,
-    /// The database. Both by default, one after the other.
+    /// The database to test. Default: both, in sequence.
     #[arg(long, global = true, value_enum)]
     database: Option<Database>,
     /// Print the figures of each database as a JSON object.

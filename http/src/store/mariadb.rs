@@ -18,8 +18,8 @@ use unanimo_messages::{BoxError, Connection, Sql, Value};
 use super::{DELETE_BATCH, KeyState, halves};
 use crate::identity::{Identity, KeyId};
 
-/// Disables autocommit, which would commit the statements that a handler runs after the server has rolled back. Also rules out dirty
-/// reads, with which a duplicate would take a running request for one that has lost its response.
+/// Disables autocommit, which would commit the statements that a handler runs after the server has rolled back. Also rules out dirty reads:
+/// a duplicate request would see the uncommitted key, and conclude that its response is lost.
 pub(super) const SESSION: &str =
     "set autocommit = 0, tx_isolation = replace(@@tx_isolation, 'UNCOMMITTED', 'COMMITTED')";
 
@@ -160,7 +160,7 @@ pub(super) async fn commit(
 }
 
 /// Runs `fallback` if `statement` fails. Reports both errors, because either may be the cause: the first may be an expected one, and the
-/// second may only say that the connection is closed.
+/// second may only report that the connection is closed.
 async fn execute_with_fallback(
     sql: &mut impl Sql,
     statement: &'static str,

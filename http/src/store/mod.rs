@@ -40,7 +40,7 @@ pub(crate) struct Store<D: Database> {
     retention: i64,
 }
 
-/// Why a key cannot be claimed although the database works.
+/// The cause of a failed claim, other than a database error.
 #[derive(Debug, Error)]
 pub(crate) enum ClaimError {
     /// On MariaDB, a handler ended its transaction, which committed the key's row, and then failed. Some of the handler's changes may be
@@ -197,7 +197,7 @@ pub(crate) async fn roll_back<C: Connection>(mut lease: Lease<C>) {
     }
 }
 
-/// Like [`roll_back`], but also discards session state on which the handler may have failed, or later ones would.
+/// Like [`roll_back`], but also discards session state that may have caused the handler's failure, or could make later handlers fail.
 pub(crate) async fn roll_back_failure<C: Connection>(mut lease: Lease<C>) {
     let sql = &mut lease.connection;
     match sql.dialect() {
@@ -207,7 +207,8 @@ pub(crate) async fn roll_back_failure<C: Connection>(mut lease: Lease<C>) {
                 roll_back(lease).await;
             }
         }
-        // Temporary tables and user locks survive a rollback, so the connection is closed. The rollback frees the key before the response.
+        // Temporary tables and user locks survive a rollback, so the connection is closed. The explicit rollback releases the key before
+        // the layer replies.
         Dialect::MariaDb => _ = with_default_timeout(mariadb::roll_back(sql)).await,
     }
 }

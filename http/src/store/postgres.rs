@@ -123,10 +123,10 @@ pub(super) async fn roll_back(sql: &mut impl Connection) -> Result<(), BoxError>
 /// Deletes up to [`DELETE_BATCH`] responses that are older than this many seconds, and returns their number.
 pub(super) async fn remove_old(sql: &mut impl Connection, seconds: i64) -> Result<u64, BoxError> {
     sql.begin().await?;
-    // At a higher level, concurrent clean-ups would abort each other.
+    // At a higher isolation level, concurrent clean-ups would abort each other.
     sql.execute("set transaction isolation level read committed", &[])
         .await?;
-    // A shared session has no timeouts of its own, so a silent process would keep the rows locked.
+    // A shared session has no timeouts of its own, so an unresponsive process would keep the rows locked.
     sql.execute("set local idle_in_transaction_session_timeout = '30s'", &[])
         .await?;
     let removed = sql.execute(&REMOVE, &[Value::Integer(seconds)]).await?;

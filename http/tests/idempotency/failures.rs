@@ -109,7 +109,7 @@ async fn a_failure_response_does_not_wait_for_an_abandoned_statement() {
     };
     let (answer, abandoned) = tokio::join!(send(&process, order(1, "abandon")), abandoning);
     assert_eq!(answer.status, 504);
-    // Below the timeout of the rollback, and above a disk stall.
+    // The bound is shorter than the rollback's timeout, but allows for a disk stall.
     assert!(abandoned.elapsed() < Duration::from_secs(25));
     drop(rival);
     assert_eq!(send(&process, order(1, "abandon")).await.status, 201);

@@ -1,4 +1,4 @@
-//! The log lines of failed requests. A span tells a test's lines from those of other tests.
+//! The log lines of failed requests. A span distinguishes a test's lines from those of other tests.
 
 use std::time::{Duration, Instant};
 
