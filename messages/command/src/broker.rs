@@ -37,8 +37,8 @@ pub(crate) struct BrokerArguments {
     /// instead.
     ///
     /// Kafka's URL may name several brokers, HOST:PORT,HOST:PORT, and end in ?sasl.mechanism=PLAIN or SCRAM-SHA-256. The URL for SQS is
-    /// sqs://REGION, and the credentials come from where AWS's own tools find them, such as AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
-    /// Profiles with SSO, aws login or credential_process are not supported.
+    /// sqs://REGION, and the credentials come from the same sources as for AWS's own tools, such as AWS_ACCESS_KEY_ID and
+    /// AWS_SECRET_ACCESS_KEY. Profiles with SSO, aws login or credential_process are not supported.
     #[arg(long, value_name = "URL")]
     broker: Option<String>,
     /// A file with the broker's password; for SQS it contains ACCESS_KEY_ID:SECRET_ACCESS_KEY. It is read for each connection.

@@ -16,9 +16,9 @@ const PAGE: u16 = 20;
 
 pub(crate) struct Letters<D: Database> {
     database: D,
-    /// None if the service consumes nothing.
+    /// None if the service has no consumer tables.
     inbox: Option<DeadLetters<D>>,
-    /// None if the service sends nothing.
+    /// None if the service has no outbox.
     outbox: Option<Refusals>,
     has_sagas: bool,
 }
