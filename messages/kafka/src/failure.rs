@@ -59,7 +59,7 @@ pub(crate) fn topic_failure(error: &KrafkaError, topic: &str) -> Failure {
              group.min.session.timeout.ms and group.max.session.timeout.ms set other limits"
         )),
         _ => Failure::Unavailable(format!(
-            "a Kafka request for the topic {topic} failed ({}): look at the brokers, their disks, and the in-sync replicas of the topic",
+            "a Kafka request for the topic {topic} failed ({}): check the brokers, their disks, and the in-sync replicas of the topic",
             cause(error)
         )),
     }
@@ -74,8 +74,8 @@ fn cause(error: &KrafkaError) -> String {
     }
 }
 
-/// Whether this error calls for a new client. The old one would reconnect by itself, but with its original password and certificates, which
-/// may be stale.
+/// Whether this error requires a new client. The old one would reconnect automatically, but with its original password and certificates,
+/// which may be stale.
 pub(crate) fn is_lost(error: &KrafkaError) -> bool {
     match error {
         KrafkaError::Broker { .. } => error.is_fatal(),

@@ -195,7 +195,7 @@ impl<'a> Member<'a> {
         })
     }
 
-    /// The next message, or nothing after `wait`.
+    /// Polls for the next message. Returns no record if `wait` expires first.
     pub(crate) async fn poll(&self, wait: Duration) -> Result<Vec<ConsumerRecord>, Failure> {
         match self.consumer.poll(wait).await {
             Ok(mut records) => {

@@ -108,7 +108,7 @@ impl StoredOffsets {
         Ok(next)
     }
 
-    /// Notes a seek, so that the offset range stored with the next record does not cover records that the seek has skipped.
+    /// Records a seek, so that the offset range stored with the next record does not cover records that the seek has skipped.
     pub(crate) fn seek(&self, (partition, offset): Position) {
         if let Some(resumed) = self.partitions().resumed.get_mut(&partition) {
             resumed.next = offset;

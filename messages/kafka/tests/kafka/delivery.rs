@@ -63,7 +63,7 @@ async fn redelivery_starts_at_the_first_unacknowledged_message() {
         first.acknowledge(vec![receipt]).await.unwrap();
     }
     until_committed(name, 2).await;
-    // As if the process had died.
+    // Simulates a crash of the process.
     drop((first, receipts));
 
     let mut second = subscribe(options(&network), name);

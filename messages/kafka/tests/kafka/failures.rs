@@ -91,7 +91,7 @@ async fn a_broker_with_a_full_disk_stops_only_its_own_topics() {
     // The client retries until this timeout.
     options.confirm_timeout = Duration::from_secs(10);
     let publisher = KafkaPublisher::new(options);
-    let expected = "KafkaStorageException - produce to orders-0 failed): look at the brokers, their disks";
+    let expected = "KafkaStorageException - produce to orders-0 failed): check the brokers, their disks";
     let is_full = |outcome: &Result<(), PublishError>| matches!(outcome, Err(PublishError::Unavailable { reason }) if reason.contains(expected));
     publish_until(&publisher, is_full).await;
     publish(&publisher, &message("others", "a", 1)).await;

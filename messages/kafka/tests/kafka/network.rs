@@ -96,7 +96,7 @@ impl Route {
         }
     }
 
-    /// Forwards one request after the other. This delays nothing, because the broker also processes them in sequence.
+    /// Forwards requests sequentially. This adds no delay, because the broker also processes them in sequence.
     async fn exchange(&self, mut client: impl AsyncRead + AsyncWrite + Unpin) -> io::Result<()> {
         let mut broker = TcpStream::connect(&self.broker).await?;
         broker.set_nodelay(true)?;

@@ -125,7 +125,7 @@ async fn the_next_member_seeks_to_the_first_message_without_effects() {
     service.commit(&delivery).await;
     drop(second);
 
-    // The database has the offsets, so a group without any in Kafka, as after their expiry, needs no `start` option.
+    // The database has the offsets, so the group needs no `start` option even if Kafka has none, for example after they expire.
     service.options.start = None;
     let mut third = service.subscribe("expired");
     assert_eq!(number(&receive(&mut third).await), 4);
