@@ -21,7 +21,7 @@ pub struct NatsOptions {
     /// The JetStream domain of the streams. A subscriber needs it to reach them through a leaf node. Default none: the domain of the
     /// connected server.
     pub domain: Option<String>,
-    /// How long the server may take to store a message. Default 30 s.
+    /// Timeout of a publish, until the server confirms that it has stored the message. Default 30 s.
     pub confirm_timeout: Duration,
     /// Where a subscription starts if it is new to the server and the stream already has messages. Default none: the
     /// subscription is refused.

@@ -46,7 +46,7 @@ impl NatsPublisher {
         let called = connection.run(&format!("Publish to \"{topic}\""), call).await;
         // A missing permission or stream concerns the whole topic, so the message is not at fault.
         match called.map_err(Failure::into_retryable)? {
-            // A replicated stream of NATS 2.10 remembers the id of a message that it has rejected, and reports its retry as a duplicate.
+            // A replicated stream of NATS 2.10 retains the id of a message that it has rejected, and reports its retry as a duplicate.
             Ok(ack) if ack.sequence == 0 => {
                 let reason = format!(
                     "the stream of {topic} has not stored the message, probably because it was full, and rejects it until its \

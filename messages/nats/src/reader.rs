@@ -54,7 +54,7 @@ pub(crate) struct Reader {
     stall: StallDetector,
 }
 
-/// Why this process is not the active reader.
+/// The reason that this process is not the active reader.
 enum PullOutcome {
     /// The connection or the request was lost.
     Lost,

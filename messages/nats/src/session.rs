@@ -23,8 +23,8 @@ const PING_INTERVAL: Duration = Duration::from_secs(5);
 /// Maximum unread server errors buffered for a call. A call whose error is dropped from the buffer times out.
 const MAX_ERRORS: usize = 256;
 
-/// A connection to the server. It never reconnects by itself. The caller opens a new connection instead, so the files with secrets are read
-/// again, and messages buffered on a lost connection are never sent.
+/// A connection to the server. It never reconnects automatically. The caller opens a new connection instead, so the files with secrets are
+/// read again, and messages buffered on a lost connection are never sent.
 #[derive(Clone, Debug)]
 pub(crate) struct Connection {
     pub(crate) client: Client,
@@ -161,7 +161,7 @@ fn parse_servers(url: &str) -> Result<Vec<ServerAddr>, Failure> {
     servers.map_err(|_| bad_url())
 }
 
-/// The part before such a comma would be taken for a host, and so be resolved and logged.
+/// Detects a comma in a URL's credentials. The client would parse the part before the comma as a host, and would resolve and log it.
 fn has_comma_in_credentials(url: &str) -> bool {
     let mut credentials = url.split("://").filter_map(|rest| rest.split_once('@'));
     credentials.any(|(credentials, _)| credentials.contains(','))
