@@ -26,7 +26,7 @@ pub(crate) fn of_publishing(error: &Error) -> Failure {
         Some((AMQPErrorKind::Soft(AMQPSoftError::PRECONDITIONFAILED), text)) => Failure::Refused(format!(
             "{text}. Send a smaller message, or raise max_message_size in rabbitmq.conf"
         )),
-        // These two errors concern the exchange and the user's permissions, so they say nothing about this message.
+        // These two errors concern the exchange and the user's permissions, so this message is not at fault.
         Some((AMQPErrorKind::Soft(AMQPSoftError::NOTFOUND), text)) => {
             Failure::Unavailable(format!("{text}. Declare the exchange"))
         }

@@ -15,7 +15,7 @@ pub struct RabbitMqOptions {
     /// The exchange for messages; the routing key is the topic. Default: RabbitMQ's default exchange, whose name is empty, and which
     /// routes a message to the queue with the name of its topic.
     pub exchange: String,
-    /// How long a message may wait for its confirm. Default 30 s.
+    /// Timeout of a publisher confirm. Default 30 s.
     pub confirm_timeout: Duration,
     /// Maximum unacknowledged deliveries. Default 256. The prefetch has no byte limit: lower the number for large messages.
     pub prefetch: u16,

@@ -88,7 +88,7 @@ pub(crate) fn read(delivery: Delivery) -> Result<Message, Unreadable> {
         id: match properties.message_id() {
             // Producers choose their ids independently, so the id alone would make another producer's message count as a duplicate.
             Some(id) => format!("{id} {:016x}", hash(&payload)),
-            // The message has no id. A hash of the content would not do: another message with equal content would count as a duplicate,
+            // The message has no id. A hash of the content is unsuitable: another message with equal content would count as a duplicate,
             // and be lost. With a random id, the only risk is that a redelivery becomes a second dead letter.
             None => Uuid::now_v7().to_string(),
         },

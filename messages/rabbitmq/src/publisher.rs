@@ -36,9 +36,8 @@ pub struct RabbitMqPublisher {
 
 /// A connection and its idle channels.
 ///
-/// If a message is unroutable, the server sends it back (`basic.return`), and then confirms it like any other. The return does not say
-/// which publish it belongs to, so each channel has only one message in flight. An error that closes a channel also affects only that
-/// message.
+/// If a message is unroutable, the server sends it back (`basic.return`), and then confirms it like any other. The return does not identify
+/// its publish, so each channel has only one message in flight. An error that closes a channel also affects only that message.
 #[derive(Clone)]
 struct ChannelPool {
     connection: Arc<Connection>,
@@ -69,7 +68,7 @@ impl RabbitMqPublisher {
         })
     }
 
-    /// Interprets the server's answer. An error if no queue has stored the message.
+    /// Interprets the server's confirm. Returns an error if no queue has stored the message.
     fn check_confirmation(&self, confirmation: &Confirmation, topic: &str) -> Result<(), PublishError> {
         let exchange = &self.exchange;
         let reason = match confirmation {
@@ -169,7 +168,7 @@ impl ChannelPool {
         Ok(confirmation)
     }
 
-    /// An error here is never the current message's fault. The client remembers the error with which the server closed a channel, and
+    /// An error here is never the current message's fault. The client stores the error with which the server closed a channel, and
     /// returns that error again whenever it reuses the channel's id.
     async fn open_channel(&self) -> lapin::Result<Channel> {
         let channel = self.connection.create_channel().await?;

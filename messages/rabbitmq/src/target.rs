@@ -41,7 +41,7 @@ pub enum UrlError {
          question mark in the password"
     )]
     Malformed {
-        /// What is wrong with the URL.
+        /// The reason that the URL is malformed.
         reason: String,
     },
     /// The URL has an unknown setting. The text does not quote it, because it may be part of a password with a question mark.

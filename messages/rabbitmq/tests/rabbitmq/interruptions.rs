@@ -15,7 +15,7 @@ use crate::passwords::{wait_for_delivery, wait_for_error};
 use crate::server::{Admin, SERVER, options, publisher, subscriber};
 use crate::support::{message, number};
 
-/// Longer than the start of a server may take.
+/// Longer than the slowest start of a server.
 const TIMEOUT: Duration = Duration::from_secs(900);
 const PAUSE: Duration = Duration::from_millis(50);
 

@@ -223,7 +223,8 @@ async fn errors_of_closed_channels_do_not_affect_later_messages() {
     for _ in 0..4 {
         refused(publisher.publish(&large).await);
     }
-    // Every channel id was last used by a channel that the server closed, so this attempt may fail, but it must not blame the message.
+    // Every channel id was last used by a channel that the server closed, so this attempt may fail, but it must not report the message as
+    // refused.
     let first = publisher.publish(&small).await;
     assert!(!matches!(first, Err(PublishError::Refused { .. })), "{first:?}");
     publisher.publish(&small).await.unwrap();
