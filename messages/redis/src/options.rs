@@ -16,7 +16,7 @@ pub struct RedisOptions {
     /// A folder with the trusted CA certificates in `ca.crt` (default: those of the operating system), and with
     /// `tls.crt` and `tls.key` if the server asks for a certificate. It is read for each new connection. Default none.
     pub certificates: Option<PathBuf>,
-    /// How long the server may take to store a message. Default 30 s.
+    /// Timeout of a publish, until the server confirms that it has stored the message. Default 30 s.
     pub confirm_timeout: Duration,
     /// Where a consumer group starts if it is new to the server and the stream already has messages. Default none: the subscription
     /// is refused.

@@ -149,7 +149,7 @@ pub(crate) enum TakeReply {
     Nothing(String),
 }
 
-/// A consumer group, and this process in it.
+/// A consumer group, and this process's consumer in it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Consumer<'a> {
     pub(crate) stream: &'a str,

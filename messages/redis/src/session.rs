@@ -14,7 +14,7 @@ use unanimo_messages::broker::{Failure, Session, Transport, connect, is_local, p
 
 use crate::RedisOptions;
 
-/// Includes the DNS lookup, which takes five seconds if the first name server is dead.
+/// Timeout of a connection attempt. It includes the DNS lookup, which takes five seconds if the first name server is dead.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Maximum duration of a blocking read.
@@ -140,7 +140,7 @@ fn connect_failure(error: &RedisError, address: &str) -> Failure {
         Some("ERR") if says("without any password configured") => Failure::Refused(format!(
             "Redis at {address} has no password: set requirepass, or connect without a password"
         )),
-        // Only the code is shown, because a server that does not know AUTH quotes the command's arguments, including the password.
+        // Only the code is shown, because a server that does not support AUTH quotes the command's arguments, including the password.
         Some(code) if error.kind() == ErrorKind::AuthenticationFailed => Failure::Refused(format!(
             "Redis at {address} answered AUTH with {code}: check that it accepts passwords, and runs version 6.2 or later"
         )),

@@ -1,4 +1,4 @@
-//! The server is silent for longer than the connection timeout.
+//! The server is unresponsive for longer than the connection timeout.
 
 use std::cell::Cell;
 
