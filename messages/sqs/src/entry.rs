@@ -17,7 +17,7 @@ const SUBJECT: &str = "ce-subject";
 /// The encoding of a payload that is not plain text. The attribute is from CloudEvents 0.3, which defined it for text-only transports.
 const ENCODING: &str = "ce-datacontentencoding";
 const BASE64: &str = "base64";
-/// Stands for an empty payload, because SQS refuses an empty body.
+/// Placeholder for an empty payload, because SQS refuses an empty body.
 const EMPTY: &str = "empty";
 
 /// SQS's maximum size of a message with its attributes.

@@ -17,7 +17,7 @@ const MAX_SECONDS: u64 = 12 * 60 * 60;
 pub struct SqsOptions {
     /// The application's SQS client, which determines the region of the queues and renews its own credentials.
     pub client: Client,
-    /// How long SQS may take to store a message. Default 30 s.
+    /// Timeout of a publish, until SQS confirms that it has stored the message. Default 30 s.
     pub confirm_timeout: Duration,
     /// Maximum unacknowledged deliveries. Their total size is limited to 32 MiB. Default 256.
     pub prefetch: usize,

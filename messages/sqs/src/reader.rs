@@ -85,7 +85,7 @@ impl Reader {
                 .config_override(Config::builder().timeout_config(timeouts.clone()));
             let received = receive.send().await;
             // SQS rejects an idempotency key once a message of the lost reply has been deleted or had its deadline extended. A rejected key
-            // is replaced, because SQS remembers it for five minutes.
+            // is replaced, because SQS retains it for five minutes.
             let may_replay = matches!(&received, Err(error) if error.code() != Some("InvalidParameterValue"));
             if !may_replay {
                 self.request = Uuid::now_v7();
