@@ -11,7 +11,7 @@ pub trait Sql: Send {
     /// The SQL dialect of the server.
     fn dialect(&self) -> Dialect;
 
-    /// The id of this branch's distributed transaction, if the connection knows it. None on PostgreSQL, where the statements read it from
+    /// The id of this branch's distributed transaction, if the connection stores it. None on PostgreSQL, where the statements read it from
     /// the session setting `unanimo.transaction`.
     fn transaction_id(&self) -> Option<String> {
         None

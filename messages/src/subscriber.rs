@@ -41,7 +41,7 @@ pub trait Subscriber: Send + 'static {
 /// A delivered message.
 #[derive(Debug)]
 pub struct Delivery<R> {
-    /// The parsed message, or what arrived if it is unreadable.
+    /// The parsed message, or the raw delivery if it is unreadable.
     pub message: Result<Message, Unreadable>,
     /// Acknowledges the delivery, with [`Subscriber::acknowledge`].
     pub receipt: R,
@@ -51,7 +51,7 @@ pub struct Delivery<R> {
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 #[error("the message is unreadable: {reason}")]
 pub struct Unreadable {
-    /// What is missing or wrong.
+    /// Describes the missing or invalid part.
     pub reason: String,
     /// Identifies the message: the broker's own id or position.
     pub id: String,

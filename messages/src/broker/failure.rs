@@ -1,4 +1,4 @@
-//! Why a call to a broker failed.
+//! The errors of calls to a broker.
 
 use crate::{PublishError, SubscribeError};
 

@@ -68,7 +68,7 @@ impl ConsumerMetrics {
         describe_gauge!(
             UNAVAILABLE,
             Unit::Count,
-            "Consumers of this name and process that fail to receive from the broker."
+            "Consumers with this name in this process that cannot receive from the broker."
         );
         let name = consumer.to_owned();
         // Created in advance, so that the metric is exported before the first duplicate.

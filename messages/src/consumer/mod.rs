@@ -60,7 +60,7 @@ use work::Work;
 ///   since.
 /// - **Several processes** may run the same consumer, if the broker keeps the order of a key among them.
 /// - **A handler may be dropped** at any `await`, at a timeout or when the consumer stops. The message is then handled again, and the inbox
-///   knows whether its effects were committed.
+///   detects whether its effects were committed.
 pub struct Consumer<S: Subscriber, D: Database> {
     inbox: Inbox,
     subscriber: S,

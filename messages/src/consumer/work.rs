@@ -86,7 +86,7 @@ pub(super) enum Attempt {
     Stopped,
 }
 
-/// Why a message has failed.
+/// The error of a failed attempt.
 #[derive(Clone)]
 pub(super) enum AttemptError {
     /// A retry may succeed.
@@ -95,7 +95,7 @@ pub(super) enum AttemptError {
     Permanent(String),
 }
 
-/// Why a message is not settled yet.
+/// An error that prevents the consumer from settling a message.
 enum SettleError {
     /// The database is unavailable.
     Unavailable(BoxError),
@@ -177,7 +177,8 @@ impl<D: Database> Work<D> {
                 let (mut attempts, mut max_attempts) = (1, IN_MEMORY_ATTEMPTS.min(self.options.attempts));
                 loop {
                     let earlier_error = match &*last_error {
-                        // Storing the dead letter has failed. Another attempt could find the mark, and acknowledge the message.
+                        // Storing the dead letter has failed. The handler must not run again: it could find the mark, and the consumer
+                        // would then acknowledge the message.
                         Some(error @ AttemptError::Permanent(_)) => break (error.clone(), attempts),
                         Some(AttemptError::Transient(error)) => Some(error.as_str()),
                         None => None,
@@ -286,7 +287,7 @@ impl<D: Database> Work<D> {
         };
         match is_marked {
             Ok(false) => Ok(Attempt::Failed(AttemptError::Transient(error))),
-            // An operator also decides if the mark cannot be read, because a retry could acknowledge the message.
+            // The message also waits for an operator if the mark cannot be read, because a retry could acknowledge the message.
             Ok(true) | Err(_) if is_incomplete => Ok(Attempt::Failed(AttemptError::Permanent(
                 PARTLY_COMMITTED.to_owned(),
             ))),

@@ -26,7 +26,7 @@ pub struct DeadLetter {
     pub number: i64,
     /// The consumer that could not handle it.
     pub consumer: String,
-    /// The parsed message, or what arrived if it is unreadable.
+    /// The parsed message, or the raw delivery if it is unreadable.
     pub message: Result<Message, Unreadable>,
     /// The error of the last attempt, shortened to 2000 characters.
     pub error: String,

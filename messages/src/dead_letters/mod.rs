@@ -39,7 +39,7 @@ pub enum DeadLetterError {
     /// There is no dead letter with this number.
     #[error("there is no dead letter {number}; it may already have been retried or dropped")]
     Unknown {
-        /// The dead letter number that was asked for.
+        /// The requested dead letter number.
         number: i64,
     },
     /// The message is unreadable, so every attempt would fail.
@@ -47,7 +47,7 @@ pub enum DeadLetterError {
     Unreadable {
         /// Identifies the dead letter for operators.
         number: i64,
-        /// What is wrong with it.
+        /// The reason that the message is unreadable.
         reason: String,
     },
     /// The database failed.

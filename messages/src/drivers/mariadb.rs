@@ -201,7 +201,7 @@ impl Connection for MariaDbConnection {
             }
             error => error.into(),
         };
-        // The rollback fails if the connection is lost, which the error of the commit already says.
+        // The rollback fails if the connection is lost, which the commit's error already reports.
         let _ = self.rollback().await;
         Err(error)
     }

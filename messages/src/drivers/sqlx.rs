@@ -145,7 +145,7 @@ macro_rules! implement {
                 statement: &'static str,
                 values: &[Value<'_>],
             ) -> Result<(), BoxError> {
-                // Outside of a transaction the statement would commit by itself.
+                // Outside of a transaction the statement would autocommit.
                 ensure_open!($sqlx, *self);
                 Sql::execute(self, statement, values).await?;
                 end_with_echo!($sqlx, self, "select 'committed'; commit", "committed")

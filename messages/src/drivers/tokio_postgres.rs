@@ -87,7 +87,7 @@ impl Sql for Transaction<'_> {
     }
 }
 
-/// The parameters without their types, which a prepared statement already knows.
+/// The parameters without their types, which are part of the prepared statement.
 pub(super) fn parameters<'a>(values: &'a [Value<'a>]) -> Vec<&'a (dyn ToSql + Sync)> {
     typed(values).into_iter().map(|(value, _)| value).collect()
 }

@@ -1,4 +1,4 @@
-//! Tells a consumer whether its handler has found a duplicate, which the handler's result does not show.
+//! Reports to a consumer whether its handler has found a duplicate, which the handler's result does not show.
 
 use std::cell::Cell;
 

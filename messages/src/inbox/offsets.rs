@@ -71,7 +71,7 @@ impl OffsetStore {
         with_retry(|| self.table.resume(self.key(&log))).await
     }
 
-    /// Stores that all messages before `next` are acknowledged. On failure, logs the error and returns false.
+    /// Stores a checkpoint: all messages before `next` are acknowledged. On failure, logs the error and returns false.
     pub async fn checkpoint(&self, log: &str, next: i64) -> bool {
         let log = bounded(log.to_owned());
         let written = self.table.checkpoint(self.key(&log), next).await;

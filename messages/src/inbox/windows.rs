@@ -1,4 +1,4 @@
-//! How long each consumer of a database needs its marks. The consumers share the tables, which keep all marks for the longest window.
+//! The deduplication window of each consumer of a database. The consumers share the tables, which keep all marks for the longest window.
 
 use crate::database::Connection;
 use crate::sql::{BoxError, Dialect, Value};
@@ -37,7 +37,7 @@ pub(super) fn create(dialect: Dialect) -> &'static str {
     }
 }
 
-/// Stores that a consumer needs its marks for this many days from today on.
+/// Records that a consumer needs its marks for this many days from today on.
 pub(super) async fn keep(
     connection: &mut impl Connection,
     consumer: &str,

@@ -88,7 +88,7 @@ pub enum SendError {
     Malformed {
         /// The invalid part: `topic`, `key`, `kind` or `trace parent`.
         name: &'static str,
-        /// What is wrong, with the limit.
+        /// A description of the problem, including the limit.
         problem: String,
     },
     /// The payload is larger than [`MAX_PAYLOAD`]. Nothing was written, and the transaction can continue.

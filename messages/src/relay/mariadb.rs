@@ -184,7 +184,7 @@ impl Store for MariaDbStore {
         let has_more = found.len() == limit || taken.len() < found.len();
         let rows = self.outbox.messages(&wanted).await?;
         let newest = self.gaps.after() + 1;
-        // Saves the gaps for a reread, which only a page with messages can need.
+        // Saves the gaps for a possible reread. An empty page is never reread.
         let before = (!rows.is_empty()).then(|| self.gaps.clone());
         must_read_gaps |= self.gaps.close(&taken) || !rows.is_empty();
         if must_read_gaps {

@@ -34,7 +34,7 @@ impl RelayMetrics {
         describe_gauge!(
             ACTIVE,
             Unit::Count,
-            "Relays of this process that work on their outbox, and do not stand by."
+            "Active relays in this process; standbys do not count."
         );
         describe_counter!(CONFIRMED, Unit::Count, "Messages that the broker has confirmed.");
         describe_counter!(

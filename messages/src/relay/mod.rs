@@ -234,7 +234,7 @@ mod tests {
             sleep(Duration::from_secs(600)).await;
             let lines = log::lines(&["relay session failed", "the freezing database"]);
             assert_eq!(lines, outages);
-            // Unlike the log, the counter shows that the outage lasts.
+            // The relay logs the outage once, but the counter keeps rising.
             let mut values = recorder.snapshotter().snapshot().into_vec().into_iter();
             let failed = values.find(|(key, ..)| key.key().name() == "unanimo_relay_failed_sessions_total");
             assert!(

@@ -29,7 +29,7 @@ pub struct RelayOptions {
     /// `wal_level = logical`, and the role needs the attribute `REPLICATION`. While replication is unavailable, the relay polls. Default
     /// false.
     pub follow_log: bool,
-    /// Interval of additional reads while logical replication is active.
+    /// Polling interval while logical replication is active.
     #[doc(hidden)]
     pub log_pause: Duration,
 }
@@ -92,7 +92,7 @@ pub enum RelayError {
     /// The source is empty, too long, or has a control character, so that no consumer could read the messages.
     #[error("the source {problem}: set it to the name of the service")]
     Source {
-        /// What is wrong, with the limit.
+        /// A description of the problem, including the limit.
         problem: String,
     },
     /// [`follow_log`](RelayOptions::follow_log) is set for MariaDB.

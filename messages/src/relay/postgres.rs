@@ -71,7 +71,7 @@ const ADOPT: &str = "with batch as (select position, written_by from unanimo_out
                      where position = any(array(select position from batch))) \
                      select written_by::text from batch order by batch.written_by desc limit 1";
 
-/// A snapshot to which nothing is visible.
+/// A snapshot in which no transaction is visible.
 const NOTHING: &str = "1:1:";
 
 /// Reads the current snapshot, the position before the first visible one, and the last visible one.

@@ -9,7 +9,7 @@ use crate::message::Message;
 pub struct RefusedMessage {
     /// Identifies the message for operators.
     pub number: i64,
-    /// What the relay tried to publish.
+    /// The message that the relay tried to publish.
     pub message: Message,
     /// The broker's reason.
     pub reason: String,

@@ -18,7 +18,7 @@ pub(super) enum Command {
     Run,
     /// Continue as if the step or compensation had succeeded.
     Skip,
-    /// Give up the step.
+    /// Abandon the step, and compensate the saga.
     Compensate,
 }
 

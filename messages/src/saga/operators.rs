@@ -51,19 +51,19 @@ pub enum SagaError {
     /// There is no such saga.
     #[error("there is no saga with the id {id:?}; it may have been deleted after it ended")]
     Unknown {
-        /// The id of the saga that was asked for.
+        /// The id of the requested saga.
         id: String,
     },
-    /// The saga has ended, so it has no step to skip or give up.
+    /// The saga has ended, so it has no step to skip or abandon.
     #[error("the saga {id:?} has ended")]
     Ended {
-        /// The id of the saga that was asked for.
+        /// The id of the requested saga.
         id: String,
     },
     /// The saga has reached another step since the operator read its state.
     #[error("the saga {id:?} has advanced, and is at the step {step:?}: check its state again")]
     Moved {
-        /// The id of the saga that was asked for.
+        /// The id of the requested saga.
         id: String,
         /// The name of the step that the saga has reached.
         step: String,

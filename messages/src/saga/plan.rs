@@ -88,7 +88,7 @@ impl<C, S> Plan<C, S> {
         Ok(())
     }
 
-    /// Begins the compensation after the current step has failed, or was given up.
+    /// Begins the compensation after the current step has failed, or was abandoned.
     pub(super) fn fail(&self, record: &mut Record, reason: String, now: i64) {
         record.status = Status::Compensating;
         record.reason = Some(reason);
@@ -110,7 +110,7 @@ impl<C, S> Plan<C, S> {
     fn compensate_last(&self, record: &mut Record, now: i64) {
         record.since = now;
         while let Some(name) = record.effects.last() {
-            // A step that this version does not know may have a compensation in another version.
+            // A step that this version does not define may have a compensation in another version.
             if self.find(name).is_none_or(|step| step.compensation.is_some()) {
                 record.step.clone_from(name);
                 return;

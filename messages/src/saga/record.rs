@@ -15,7 +15,7 @@ use crate::inbox::hash;
 const COMMAND_STRIDE: i64 = 1 << 24;
 
 /// Prefix of an entry in [`Record::effects`] whose step has effects only if it is a call. No step name has a colon. Versions of this crate
-/// that do not know the prefix still work: only the current step has such an entry, so they compensate that step and remove the entry.
+/// that do not recognize the prefix still work: only the current step has such an entry, so they compensate that step and remove the entry.
 const IF_CALL: &str = "if call:";
 
 /// The status of a saga.
@@ -23,11 +23,11 @@ const IF_CALL: &str = "if call:";
 pub enum Status {
     /// Its steps run, or wait for a message.
     Running,
-    /// A step has failed or was given up, and the steps that may have effects are compensated.
+    /// A step has failed or was abandoned, and the steps that may have effects are compensated.
     Compensating,
     /// All steps have succeeded.
     Finished,
-    /// A step has failed or was given up, and the compensation is complete.
+    /// A step has failed or was abandoned, and the compensation is complete.
     Compensated,
     /// A step or a compensation has failed too often. The saga continues after [`Sagas::retry`](super::Sagas::retry).
     NeedsOperator,
@@ -99,8 +99,8 @@ impl Record {
         ((self.revision / COMMAND_STRIDE + 2) & !1) * COMMAND_STRIDE
     }
 
-    /// The same for an operator's command: an odd number of strides. A failover may lose the new revision although the broker already has
-    /// the command. The parity keeps that command from matching a later step.
+    /// The revision for an operator's command, which also makes all earlier commands outdated: an odd number of strides. A failover may
+    /// lose the new revision although the broker already has the command. The parity keeps that command from matching a later step.
     pub(super) fn next_operator_revision(&self) -> i64 {
         ((self.revision / COMMAND_STRIDE + 1) | 1) * COMMAND_STRIDE
     }
@@ -117,7 +117,7 @@ impl Record {
         }
     }
 
-    /// As [`add_effect`](Self::add_effect), for a step that this version of the service does not know.
+    /// As [`add_effect`](Self::add_effect), for a step that this version of the service does not define.
     pub(super) fn add_effect_if_call(&mut self) {
         if self.effects.last() != Some(&self.step) {
             self.effects.push(format!("{IF_CALL}{}", self.step));

@@ -172,8 +172,8 @@ impl<C: 'static, S: 'static> Step<C, S> {
         }
     }
 
-    /// Gives up the step if it still waits or fails after this time. If it has waited, or calls an external service, it may have had
-    /// effects, so its own compensation runs first.
+    /// Sets the step's timeout: the saga abandons the step if it still waits or fails after this time. If it has waited, or calls an
+    /// external service, it may have had effects, so its own compensation runs first.
     #[must_use]
     pub fn within(self, limit: Duration) -> Self {
         Self {

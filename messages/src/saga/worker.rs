@@ -114,7 +114,7 @@ impl<D: Database, S: Serialize + DeserializeOwned + Send + 'static> Worker<D, S>
                     tracing::warn!(
                         %saga, %id, step = %record.step,
                         "saga is behind its command, as after a restore of the database; resuming at the stored step: repeat any lost \
-                         skip or compensate"
+                         `skip` or `compensate` command"
                     );
                     Command::Run.send(&mut sql, saga, id, record.revision).await?;
                 }
@@ -194,7 +194,7 @@ impl<D: Database, S: Serialize + DeserializeOwned + Send + 'static> Worker<D, S>
     }
 
     /// Stops a locked saga until an operator intervenes, because a retry would repeat the effects that its step has committed. After the
-    /// deadline, gives up the step instead.
+    /// deadline, abandons the step instead.
     async fn stop_committed(
         &self,
         mut sql: D::Connection,
@@ -224,7 +224,7 @@ impl<D: Database, S: Serialize + DeserializeOwned + Send + 'static> Worker<D, S>
         .into())
     }
 
-    /// Applies the result of an attempt to a locked saga, and commits. If `attempt` is an error, the saga gives up the step.
+    /// Applies the result of an attempt to a locked saga, and commits. If `attempt` is an error, the saga abandons the step.
     async fn conclude(
         &self,
         sql: D::Connection,

@@ -75,7 +75,7 @@ pub(crate) async fn unacknowledged_messages_are_redelivered_before_later_ones<S:
         Err(SubscribeError::Unavailable { .. }) if has_stalled(&progress) => {}
         acknowledged => acknowledged.unwrap(),
     }
-    // As if the process had died.
+    // Simulates a crash of the process.
     drop((first, receipts));
 
     let mut second = subscribe();

@@ -35,7 +35,7 @@ struct Gap {
     follows_skipped: bool,
 }
 
-/// What a read has done with a row.
+/// The outcome of a row in a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum RowUse {
     /// Its message is sent, and the row deleted.
@@ -113,7 +113,7 @@ impl Gaps {
         }
     }
 
-    /// Notes that these rows were deleted.
+    /// Records that these rows were deleted.
     pub(super) fn record_deleted(&mut self, positions: &[i64]) {
         for position in positions {
             self.undeleted.remove(position);

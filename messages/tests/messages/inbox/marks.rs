@@ -294,7 +294,7 @@ async fn marks_are_kept_for_the_consumer_with_the_longest_window() {
         assert!(deliver(&shipping, &mut session, &old).await);
         assert_eq!(shipping.clean_up(&mut session).await.unwrap(), 0);
         assert_eq!(billing.clean_up(&mut session).await.unwrap(), 0);
-        // As if `shipping` had not run for a month.
+        // Simulates a month in which `shipping` has not run.
         let gone = "update unanimo_inbox_windows set last_day = last_day - 30 where days = 14";
         session.run(gone).await.unwrap();
         assert_ne!(clean_up(&billing, &mut session).await, 0);

@@ -46,7 +46,7 @@ async fn no_transaction_ends_successfully_after_a_cancelled_copy() {
                     .await
                     .unwrap();
                 sql.begin().await.unwrap();
-                // Holds the reply to the `COPY` back.
+                // Delays the reply to the `COPY`.
                 let mut lock = pool.connect().await.unwrap();
                 lock.execute("select pg_advisory_lock(918274)", &[])
                     .await

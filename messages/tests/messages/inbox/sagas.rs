@@ -110,7 +110,7 @@ impl Shop {
     }
 }
 
-/// Waits until a saga has this status, and returns what its steps have done.
+/// Waits until a saga has this status, and returns the log of its steps.
 pub(crate) async fn wait_for(sagas: &Sagas<Service>, id: &str, status: Status) -> Vec<String> {
     let state = async || sagas.state(id).await.unwrap().unwrap();
     wait_until(id, async || state().await.status == status).await;

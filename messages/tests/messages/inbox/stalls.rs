@@ -8,7 +8,7 @@ use unanimo_messages::{Delivery, SubscribeError, Subscriber};
 use super::broker::{Broker, Subscription};
 use crate::guarantees;
 
-/// Takes a second for each delivery, and fails to acknowledge the broker's second one.
+/// Takes a second for each delivery, and fails the acknowledgement of the broker's second delivery.
 struct SlowSubscriber {
     subscription: Subscription,
     /// How long the failing acknowledgement takes.

@@ -1,4 +1,4 @@
-//! The relay reads what each driver writes.
+//! The relay reads the messages that each driver writes.
 
 use sqlx::{Connection as _, PgConnection};
 use sqlx08::Connection as _;

@@ -274,7 +274,7 @@ async fn each_cause_of_an_outage_is_logged_once() {
 // The clock is paused, so that the test need not wait for the timeout in real time.
 #[tokio::test(start_paused = true)]
 async fn a_relay_does_not_wait_forever_for_a_frozen_database() {
-    // Like a frozen server: the kernel accepts connections, and nothing answers.
+    // Simulates a frozen server: the kernel accepts connections, but no process replies.
     let frozen = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = frozen.local_addr().unwrap();
     let options = RelayOptions::new(format!("postgres://shop@{address}/shop"), "shop");

@@ -86,7 +86,7 @@ async fn messages_of_a_restored_dump_are_sent_in_order() {
 async fn a_large_restored_backlog_is_adopted_in_batches() {
     let world = TestOutbox::postgres("restored_backlog").await;
     world.commit("a1").await;
-    // The first message has the highest id, so it is in the last batch. The trigger stands for the statement timeout.
+    // The first message has the highest id, so it is in the last batch. The trigger simulates the statement timeout.
     let restore = "update unanimo_outbox set written_by = '100000000000'; \
          insert into unanimo_outbox (id, aggregatetype, aggregateid, type, payload, written_by) \
          select gen_random_uuid(), 'orders', 'a', 'OrderPlaced', 'a2', '99999999999' from generate_series(1, 10001); \
