@@ -10,7 +10,7 @@
 //! ```
 //!
 //! The tag is a checksum, the first eight bytes of a SHA-256 over the other fields. It detects corruption, truncation and manual
-//! edits. It is not a signature: anyone can compute one. TLS and the services' own authentication keep forgers out, as for every other
+//! edits. It is not a signature: computing it needs no key. TLS and the services' own authentication prevent forgery, as for every other
 //! field of a call.
 
 use std::fmt::Write as _;

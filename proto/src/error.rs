@@ -28,7 +28,7 @@ pub enum ErrorReason {
     UnknownParticipant,
     /// The transaction id belongs to another request.
     RequestMismatch,
-    /// Too much is in flight; nothing was started.
+    /// Load shedding: too much work is in flight; nothing was started.
     Overloaded,
     /// No leader is known, or it could not be reached.
     NoLeader,
@@ -111,7 +111,7 @@ impl ErrorReason {
             Self::UnknownParticipant => Code::NotFound,
             Self::RequestMismatch => Code::AlreadyExists,
             Self::Overloaded => Code::ResourceExhausted,
-            // Not ABORTED, which callers would read as the outcome. UNAVAILABLE invites a retry, which is safe.
+            // Not ABORTED, which callers would read as the outcome. Callers retry after UNAVAILABLE, which is safe.
             Self::OutcomeUnknown | Self::NoLeader | Self::ShuttingDown | Self::Recovering => {
                 Code::Unavailable
             }
@@ -142,7 +142,7 @@ impl ErrorReason {
             | Self::Expired
             | Self::BadContext => true,
             Self::WrongTarget
-            // A retry may succeed: time passes, and another leader may read another clock.
+            // A retry may succeed, because the clocks advance, and another leader may read a different time.
             | Self::Premature
             | Self::Overloaded
             | Self::NoLeader
@@ -219,7 +219,7 @@ pub fn retry_after(status: &Status) -> Option<Duration> {
     Some(hint.min(MAX_RETRY_HINT))
 }
 
-/// Whether a retry of the unchanged call is pointless.
+/// Whether the error is definite and permanent, so that a retry of the unchanged call cannot succeed.
 pub fn definite(status: &Status) -> bool {
     reason_of(status).is_some_and(ErrorReason::is_final)
 }

@@ -1,6 +1,6 @@
 //! Cluster identities in the metadata of calls.
 //!
-//! A cluster whose nodes all lost their data forms anew under its old name and with an empty table; only its identity differs.
+//! If all nodes lose their data, they bootstrap a new cluster with the old name and an empty table; only its identity differs.
 //! Each header is optional: without it only the cluster's name is checked.
 
 use std::sync::{Arc, PoisonError, RwLock};
@@ -140,11 +140,11 @@ pub fn check_identity(settings: Option<Settings>, metadata: &MetadataMap) -> Res
         let cause = match settings.is_some_and(|settings| !settings.predecessors.is_empty()) {
             true => {
                 "it replaces a lost cluster, but its data lacks that identity, as after a second restore. Only if the participant's \
-                 cluster is stopped for good"
+                 cluster is permanently stopped"
             }
             false => {
                 "it formed anew, because all of its nodes started with empty data folders. Stop the nodes and mount their folders \
-                 again. Only if those are lost for good"
+                 again. Only if those are permanently lost"
             }
         };
         return Err(refusal(
@@ -153,7 +153,7 @@ pub fn check_identity(settings: Option<Settings>, metadata: &MetadataMap) -> Res
                 "the participant belongs to the cluster with identity {known}, and this one has {ours}. Check the coordinators' \
                  addresses and their DNS records. If they lead to the right cluster, {cause}, run \
                  `unanimo accept-participants --identity {known}` and start the participant again: \
-                 docs/operations/runbook.md, \"All data folders empty\", describes what that loses"
+                 docs/operations/runbook.md, \"All data folders empty\", describes which data is lost"
             ),
         ));
     }

@@ -42,7 +42,7 @@ pub(crate) use trace::{trace_from_wire, trace_to_wire};
 pub type NumberedMessage<T> = (u64, T);
 
 /// A malformed message. Definite: it had no effect.
-// Gets no new variants: released errors contain this type, and programs may match it exhaustively.
+// Do not add variants: released errors contain this type, and programs may match it exhaustively.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum MalformedMessage {
     /// A name or id is malformed.

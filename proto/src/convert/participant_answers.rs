@@ -20,7 +20,7 @@ pub struct ParticipantAnswer {
     pub cluster: ClusterId,
     /// The sender of the answer.
     pub participant: ParticipantId,
-    /// The answer without its sender.
+    /// The content of the answer.
     pub reply: ParticipantReply,
 }
 

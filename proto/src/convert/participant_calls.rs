@@ -18,7 +18,7 @@ use crate::v1::participant_call::{self as wire, Call};
 pub struct ParticipantCall {
     /// The coordinator's cluster.
     pub cluster: ClusterId,
-    /// What the participant is asked to do.
+    /// The vote request or decision for the participant.
     pub message: ParticipantMessage,
     /// The caller's trace context.
     pub trace: Option<TraceContext>,

@@ -52,7 +52,7 @@ impl<E: Exchange> Drop for StreamHandle<E> {
     }
 }
 
-/// Drop guard: forgets the call if the caller's future is dropped.
+/// Drop guard: removes the pending call if the caller's future is dropped.
 struct ForgetOnDrop<E: Exchange>(PendingCall<E>);
 
 impl<E: Exchange> Drop for ForgetOnDrop<E> {
@@ -322,7 +322,7 @@ impl<E: Exchange> Stream for CallStream<E> {
             ready!(self.poll_linger(context));
             ready!(self.batch_yield.poll_done(context));
             (self.has_unsent, self.linger) = (false, None);
-            // Empty if all calls have been forgotten meanwhile.
+            // Empty if the callers have cancelled all queued calls meanwhile.
             let batch = self.calls.take_batch();
             if !batch.is_empty() {
                 return Poll::Ready(Some(E::pack_calls(batch)));

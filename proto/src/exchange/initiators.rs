@@ -24,7 +24,7 @@ pub enum Initiators {}
 /// deadline.
 #[derive(Clone, Debug, PartialEq)]
 pub struct InitiatorCall {
-    /// What the initiator asks the coordinator to do.
+    /// The initiator's request to the coordinator.
     pub call: Call,
     /// The caller's deadline.
     pub until: Instant,

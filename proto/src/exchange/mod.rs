@@ -1,6 +1,6 @@
 //! Multiplexes many calls over one gRPC stream.
 //!
-//! A unary gRPC call costs more than everything that a coordinator and a participant do for a transaction. So concurrent calls are batched:
+//! A unary gRPC call costs more than all the work of a coordinator and a participant for one transaction. So concurrent calls are batched:
 //! [`StreamClient`] puts the waiting calls into one message, and [`answer`] executes each call individually and puts the ready answers
 //! into one message. Before it sends a message, the sender yields to ready tasks: transactions advance in lockstep, so their next calls can
 //! join the batch. A low-priority call may also linger: see [`SendTiming`].

@@ -30,7 +30,7 @@ pub enum SendTiming {
     Linger,
 }
 
-/// Where the answer to a call goes.
+/// The recipient of a call's answer.
 pub(super) enum ReplyTo<A> {
     /// A task that waits for this call alone.
     Caller(oneshot::Sender<Result<A, Status>>),

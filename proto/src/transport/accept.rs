@@ -49,7 +49,7 @@ impl Acceptor {
     }
 
     /// Sets whether the server accepts calls in plain text. If not, it closes plain-text connections after a few seconds: long enough to
-    /// tell the client why it is refused, but too short for such connections to exhaust the limit.
+    /// send the client the reason for the refusal, but too short for such connections to exhaust the limit.
     #[must_use]
     pub fn with_plain_text(self, plain_text: PlainText) -> Self {
         Self { plain_text, ..self }

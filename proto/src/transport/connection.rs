@@ -20,7 +20,7 @@ const PREFACE_BYTES: usize = PREFACE.len();
 const PREFACE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// An accepted connection. Reading fails if the HTTP/2 preface is late: keep-alive starts only after the preface, so a silent
-/// connection would otherwise stay open forever.
+/// connection would otherwise never be closed.
 #[derive(Debug)]
 pub struct Connection<IO = TcpStream> {
     io: IO,

@@ -1,7 +1,7 @@
 //! Connection limits for each peer of a server, so that one host cannot starve the others.
 //!
-//! Before the handshake a server cannot tell a node from any other peer. So a new connection takes a slot, and counts as *unfinished* until
-//! its handshake is complete. Once half of all slots are taken, one address may have only a few unfinished connections; below that
+//! Before the handshake a server cannot distinguish a node from other peers. So a new connection takes a slot, and counts as *unfinished*
+//! until its handshake is complete. Once half of all slots are taken, one address may have only a few unfinished connections; below that
 //! threshold it may have any number, because a proxy may connect for many clients concurrently. After the handshake a node always keeps its
 //! slot. All other peers share the slots that are not reserved for nodes, and one address gets at most three quarters of them.
 

@@ -71,7 +71,7 @@ impl Resolver {
         if took < SLOW_LOOKUP {
             return;
         }
-        // The caller may have given up, and then reports only a timeout.
+        // Logged here, because the caller may have timed out, and then reports only the timeout.
         let due = self.lock().log.record();
         if let Some(times) = due {
             let error = answer.as_ref().err().map(tracing::field::display);

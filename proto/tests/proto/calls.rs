@@ -1,4 +1,4 @@
-//! The policy of `unanimo_core::access` knows every method of the `.proto` files.
+//! The policy of `unanimo_core::access` covers every method of the `.proto` files.
 
 use prost::Message as _;
 use prost_types::FileDescriptorSet;

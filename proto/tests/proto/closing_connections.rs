@@ -1,4 +1,4 @@
-//! What a caller may conclude when the connection of its call closes.
+//! Whether the error of a call is definite when its connection closes.
 
 use h2::Reason;
 use hyper_util::rt::{TokioExecutor, TokioIo};

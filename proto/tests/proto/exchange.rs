@@ -1,4 +1,4 @@
-//! Many calls over one stream: each gets its own answer, whatever happens to the others.
+//! Calls multiplexed on one stream: each call gets its own answer, independently of the others.
 
 use std::collections::BTreeSet;
 use std::future::pending;
@@ -24,7 +24,7 @@ use unanimo_proto::{
     ParticipantReply, PrepareMessage, reason_of, refusal, retry_after, v1, with_retry_after,
 };
 
-/// How long any step may take before a test fails.
+/// Timeout of each step, after which the test fails.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A server without a network, with a record of received calls.

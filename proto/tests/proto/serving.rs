@@ -65,7 +65,7 @@ async fn connect_silently(host: Ipv4Addr, address: SocketAddr) -> TcpStream {
     socket.connect(address).await.unwrap()
 }
 
-/// Whether the server reads what the client has sent, instead of closing the connection.
+/// Whether the server reads the client's bytes, instead of closing the connection.
 pub(crate) async fn is_served(stream: &mut TcpStream) -> bool {
     while let Some((kind, payload)) = frame(stream).await {
         // The server acknowledges the settings of the client.

@@ -37,7 +37,7 @@ use unanimo_proto::{describe, never_sent};
 use crate::authority::{Authority, Validity};
 use crate::serving::{HOST, LONG_KEEPALIVE, OTHER_HOST, connect_from, is_served};
 
-/// How long anything may take before a test fails.
+/// Timeout of every wait, after which the test fails.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Creates a certificate authority. Also installs a crypto provider, because this crate has none without its `tls` feature.

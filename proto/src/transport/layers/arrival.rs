@@ -29,8 +29,8 @@ const MAX_UNFINISHED_BYTES: usize = 256 * 1024 * 1024;
 /// Separate limit for services that need no permission, so that their callers cannot exhaust the main limit. Their messages are
 /// small.
 const MAX_UNFINISHED_PUBLIC_BYTES: usize = 1024 * 1024;
-/// Divisor for the quota of each caller other than a node. All its connections together may use a quarter of the limit, so that it cannot
-/// starve other callers.
+/// Divisor for the quota of each caller other than a node. All connections of one caller together may use a quarter of the limit, so that
+/// one caller cannot starve the others.
 const CALLERS_PER_LIMIT: usize = 4;
 const RETRY_AFTER: Duration = Duration::from_millis(100);
 

@@ -1,6 +1,6 @@
 //! Finds the boundaries of the messages in a gRPC body, whose frames may cut a message anywhere.
 
-/// Size of the prefix of each message: a byte that says whether it is compressed, and four with its length.
+/// Size of the prefix of each message: one byte for the compression flag, and four for the length.
 const PREFIX_BYTES: usize = 5;
 
 /// A partially received message.

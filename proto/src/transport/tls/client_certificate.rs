@@ -62,13 +62,13 @@ impl ClientCertificate {
     ///
     /// # Errors
     ///
-    /// There is only a key, or a setting is no path.
+    /// There is only a key, or a setting is not a path.
     pub fn from_settings(
         certificate: Option<&str>,
         key: Option<&str>,
     ) -> Result<Option<Self>, ClientCertificateError> {
         let [certificate, key] = [certificate, key].map(|value| value.filter(|value| !value.is_empty()));
-        // The error for a missing file would put the key into a log.
+        // Rejects PEM text here, because the error for a missing file would quote the key in a log.
         let is_pem = |value: &&str| PEM_MARKERS.iter().any(|marker| value.contains(marker));
         if certificate.iter().chain(&key).any(is_pem) {
             return Err(ClientCertificateError::NotAPath);

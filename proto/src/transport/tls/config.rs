@@ -116,7 +116,7 @@ impl TlsConfig {
             ));
         }
         match next.check_own() {
-            // If peers refuse the current certificate as well, its successor does no harm.
+            // If peers refuse the current certificate as well, the new one is accepted, because it is no worse.
             Err(error) if self.check_own().is_ok() => {
                 Err(format!("peers would refuse it: {}", explain_refusal(&error)))
             }

@@ -50,7 +50,8 @@ struct CredentialsState {
     refused_peers: AtomicU64,
 }
 
-/// Certificates from changed files that peers would refuse. A later check may accept them: clocks are corrected, and revocations undone.
+/// Certificates from changed files that peers would refuse. A later check may accept them, after a clock is corrected or a revocation is
+/// undone.
 struct Successor {
     config: TlsConfig,
     /// Why peers would refuse them, as last logged.

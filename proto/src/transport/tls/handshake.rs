@@ -105,14 +105,14 @@ pub(super) async fn connect(
 ) -> Result<Socket, HandshakeError> {
     let config = credentials.current();
     let connector = TlsConnector::from(Arc::clone(&config.client));
-    // The library demands a name, which is neither sent nor verified.
+    // The library requires a server name, which is neither sent nor verified.
     let name = ServerName::from(IpAddr::V4(Ipv4Addr::UNSPECIFIED));
     let connected = connector.connect(name, stream).await;
     let mut stream = connected.map_err(|error| match (HandshakeError::from(error), expected) {
         (error, Server::Participant(_)) if error.is_plain_text() => HandshakeError::PlainTextParticipant,
         (error, _) => error,
     })?;
-    // The client sends first: a server that also accepts HTTP/1 sends nothing before it knows the version.
+    // The client sends first: a server that also accepts HTTP/1 sends nothing until it has detected the HTTP version.
     let sent = async {
         stream.write_all(PREFACE).await?;
         stream.flush().await

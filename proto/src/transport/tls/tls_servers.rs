@@ -7,12 +7,12 @@ use std::time::Duration;
 use tokio::time::Instant;
 use unanimo_core::access::Server;
 
-/// How long a server is remembered as one that speaks TLS. Entries expire because another server may take over the address.
+/// TTL of the entry that records a server's support for TLS. Entries expire because another server may take over the address.
 const ENTRY_TTL: Duration = Duration::from_secs(600);
-/// Maximum number of remembered servers. While the limit is reached, no server is called in plain text.
+/// Maximum number of entries. While the limit is reached, no server is called in plain text.
 const MAX_SERVERS: usize = 65_536;
 
-/// Servers that have spoken TLS lately, and are therefore not called in plain text.
+/// Downgrade protection: the servers that have recently completed a TLS handshake. The connector does not call them in plain text.
 #[derive(Debug, Default)]
 pub(super) struct TlsServers {
     seen: Mutex<HashMap<(String, Server), Instant>>,
