@@ -41,7 +41,7 @@ pub enum OpenError {
         file: String,
         /// Why the file should exist.
         reason: String,
-        /// What the operator should do, as the end of the message.
+        /// The remedy for the operator, which ends the message.
         repair: &'static str,
     },
     /// The size, the header or the first frame of a segment is wrong.
@@ -51,9 +51,9 @@ pub enum OpenError {
         journal: &'static str,
         /// Name of the unusable segment.
         file: String,
-        /// What is wrong with the segment.
+        /// Why the segment is unusable.
         reason: String,
-        /// What the operator should do, as the end of the message.
+        /// The remedy for the operator, which ends the message.
         repair: &'static str,
     },
     /// A record that was durable is missing or damaged.
@@ -76,7 +76,7 @@ pub enum OpenError {
         proof_file: String,
         /// The offset of that frame.
         proof_offset: u64,
-        /// What the operator should do, as the end of the message.
+        /// The remedy for the operator, which ends the message.
         repair: &'static str,
     },
     /// The replay hint belongs to another journal, or is stale because records after its landmark were released. Nothing was changed. The

@@ -60,7 +60,7 @@ pub struct InspectedFrame {
     pub sequence: Sequence,
     /// Everything up to this position was durable when the frame was written.
     pub durable_before: Sequence,
-    /// The position that a truncation or a release names.
+    /// The position in the body of a truncation or a release.
     pub position: Option<Sequence>,
     /// The length of its payload in bytes.
     pub length: u64,

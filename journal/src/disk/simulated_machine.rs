@@ -5,7 +5,7 @@ use std::io;
 
 use crate::disk::simulated_file::{SimulatedFile, SplitMix64};
 
-/// What happens to a file's unsynced bytes when its sync fails.
+/// The effect of a failed sync on the file's unsynced bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UnsyncedLoss {
     /// They stay unsynced, and a later sync makes them durable.

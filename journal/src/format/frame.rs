@@ -219,7 +219,7 @@ impl<'a> Frame<'a> {
         frame_bytes(self.body.len())
     }
 
-    /// The position that a truncation or a release names.
+    /// The position in the body of a truncation or a release.
     pub(crate) fn position(&self) -> Option<Sequence> {
         match self.kind {
             FrameKind::Truncation | FrameKind::Release => Some(Sequence::new(u64_at(self.body, 0))),

@@ -1,4 +1,4 @@
-//! Where the segments and records of a journal are.
+//! The in-memory index of a journal: the locations of its segments and records.
 
 use crate::format::segment::Segment;
 use crate::sequence::Sequence;

@@ -87,7 +87,7 @@ impl fmt::Display for Ending {
             }
             Ending::Torn { last, file, offset } => write!(
                 f,
-                "The journal ends after record {last} in {file} at {offset}: what follows is torn and was never \
+                "The journal ends after record {last} in {file} at {offset}: the tail is torn and was never \
                  acknowledged; recovery discards it."
             ),
             Ending::Damaged {

@@ -1,7 +1,7 @@
 //! Recovery: scans a journal, repairs a torn tail, and replays the records. Any other damage is an error.
 //!
-//! Nothing is changed on disk before the scan has shown that the journal is valid. No record is replayed before it is durable, and none
-//! can be appended before a torn tail is zeroed.
+//! Nothing is changed on disk before the scan has shown that the journal is valid. No record is replayed before it is durable, and no
+//! record can be appended before a torn tail is zeroed.
 
 pub(crate) mod deferred_check;
 mod repair;

@@ -10,7 +10,7 @@ use tokio::time::sleep;
 
 use crate::{Step, Writer};
 
-/// Where the writer of a journal and other blocking disk work run.
+/// The executor for a journal's writer and for other blocking disk work.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum DiskExecutor {
     /// On separate threads, for real disks.
@@ -47,7 +47,7 @@ impl RunningWriter {
 
     /// Resolves when the writer has ended. Close the journal first.
     pub async fn ended(self) {
-        // Ignores the result: if the writer has panicked, the journal has failed, and reports that itself.
+        // Ignores the result: if the writer has panicked, the journal has failed, and already reports the failure.
         match self {
             Self::Thread(thread) => drop(task::spawn_blocking(move || thread.join()).await),
             Self::Task(task) => drop(task.await),

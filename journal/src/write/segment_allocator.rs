@@ -106,7 +106,7 @@ impl SegmentAllocator {
         self.submit(Job::Remove(number));
     }
 
-    /// Runs one inline job, or collects what the thread has finished. True if it made progress.
+    /// Runs one inline job, or collects the thread's results. True if it made progress.
     pub(crate) fn step(&mut self) -> Result<bool, JournalFailure> {
         match &mut self.executor {
             Executor::Inline { jobs } => {

@@ -72,7 +72,7 @@ pub(crate) struct State {
     pub(crate) sleep: Sleep,
 }
 
-/// What the writer's thread is waiting for. It is woken for nothing else, because each wake-up costs a system call.
+/// The event that the writer's thread waits for. Only that event wakes the thread, because each wake-up costs a system call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Sleep {
     Awake,

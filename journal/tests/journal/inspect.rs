@@ -72,7 +72,7 @@ fn a_journal_without_a_seal_is_open_or_torn() {
         "{text}"
     );
     assert!(
-        text.ends_with("what follows is torn and was never acknowledged; recovery discards it."),
+        text.ends_with("the tail is torn and was never acknowledged; recovery discards it."),
         "{text}"
     );
 }
