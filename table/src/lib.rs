@@ -4,9 +4,9 @@
 //! [`Batch`]: atomic, visible immediately, and durable after the next [`checkpoint`](Table::checkpoint). A caller that has to
 //! acknowledge a change waits for a checkpoint through a [`Checkpointer`], which shares one among many callers.
 //!
-//! | Table | What it is |
+//! | Table | Description |
 //! |---|---|
-//! | [`SledTable`] | A directory, kept by sled 0.34.7. |
+//! | [`SledTable`] | A table on disk, in a directory of sled 0.34.7. |
 //! | [`MemoryTable`] | A table in memory, for simulations; crashes and fails on demand. |
 //! | [`WriteBackTable`] | A write-back cache in front of another table, for short-lived values that are also in a log or journal. |
 //! | [`PackedTable`] | Packs many small entries into each entry of another table, for keys that arrive in order. |
@@ -27,7 +27,7 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! # What a crash leaves
+//! # State after a crash
 //!
 //! After a crash the table has all batches up to the last checkpoint, and possibly some of the next ones: complete batches, without a
 //! gap. Changes that must not be lost also have to be in a journal or in the Raft log until a checkpoint covers them. For this, the owner
@@ -38,16 +38,16 @@
 //! cannot rebuild it does not start until its directory is restored from a backup. Keep money and stock in a database, or keep a journal
 //! (`unanimo-journal`) beside the table.
 //!
-//! # What is added to sled
+//! # Additions to sled
 //!
 //! - *Durability.* sled's `flush` ends in `sync_file_range`, after which a power loss may still lose data. A checkpoint calls `flush`,
 //!   and then `sync_data` on a separate handle of the database file. Directories and the other files are synced when a table is created
 //!   or opened, and the marker file, which makes the directory a complete table, is written last.
 //! - *Checkpoints by size.* sled reuses disk space as if its earlier writes were durable. So whenever its log reaches another segment of
 //!   8 MiB, the next batch first writes a checkpoint.
-//! - *Files are read before sled opens them.* sled treats a read error as the end of its log, and overwrites what follows. So the table
-//!   first reads each file to its end, and an error fails the opening with [`TableError::Open`]. If this read succeeds but sled's own read
-//!   then fails, sled still truncates its log; the verification detects that.
+//! - *Files are read before sled opens them.* sled treats a read error as the end of its log, and overwrites the rest of the log. So the
+//!   table first reads each file to its end, and an error fails the opening with [`TableError::Open`]. If this read succeeds but sled's own
+//!   read then fails, sled still truncates its log; the verification detects that.
 //! - *A watchdog.* After some failed writes sled never wakes a waiting `flush`. The watchdog wakes the `flush`, which then returns
 //!   the error. If that does not help within ten seconds, or if a `flush` or a batch takes five minutes, the process ends with a message.
 //! - *A bounded cache.* sled evicts pages late, by the gigabyte. The table forces earlier evictions: see [`SledOptions::cache_bytes`].

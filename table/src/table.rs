@@ -44,6 +44,6 @@ pub trait Table: Send + Sync + 'static {
     ///
     /// # Errors
     ///
-    /// [`TableError::Failed`]: only what the last successful checkpoint covers is certainly durable.
+    /// [`TableError::Failed`]: only the batches up to the last successful checkpoint are certainly durable.
     fn checkpoint(&self) -> Result<(), TableError>;
 }

@@ -160,7 +160,7 @@ impl CheckpointQueue {
     }
 }
 
-/// Drop guard of a callback: if the callback has not run, the drop calls it with an error, so that the queued caller does not wait forever.
+/// Drop guard of a callback: if the callback has not run, the drop calls it with an error, so that the queued caller does not hang.
 pub(crate) struct Waiter {
     callback: Option<Callback>,
 }

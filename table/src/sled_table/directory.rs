@@ -115,7 +115,7 @@ impl Directory {
             ParsedMarker::OtherFormat(format) => format!("table of another version ({format})"),
             ParsedMarker::Unreadable if names.is_empty() => return Ok(Contents::Empty),
             ParsedMarker::Unreadable => {
-                // A mistyped path must not set a home directory aside.
+                // Refuses foreign files, so that a mistyped path cannot cause a home directory to be set aside.
                 if let Some(entry) = names.into_iter().find(|name| !belongs_to_a_table(name)) {
                     return Err(TableError::NotATable {
                         directory: self.path.clone(),
@@ -178,7 +178,7 @@ impl Directory {
         Ok(())
     }
 
-    /// Reads every file to its end: sled treats a read error as the end of its log, and overwrites what follows.
+    /// Reads every file to its end: sled treats a read error as the end of its log, and overwrites the rest of the log.
     ///
     /// The data stays in the page cache if it fits, so sled rarely has to read it from the disk again.
     pub(crate) fn check_readable(&self) -> Result<(), TableError> {

@@ -59,8 +59,8 @@ impl LogEnd {
         due
     }
 
-    /// Whether the log has reached another segment since the last check. Call sled's `flush` first, because the file lacks what sled has
-    /// in its buffers.
+    /// Whether the log has reached another segment since the last check. Call sled's `flush` first, because the file lacks the data in
+    /// sled's buffers.
     pub(crate) fn has_moved(&mut self, file: &File) -> io::Result<bool> {
         let before = std::mem::replace(&mut self.segment, last_segment(file)?);
         Ok(self.segment != before)

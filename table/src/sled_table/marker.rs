@@ -66,7 +66,7 @@ impl Marker {
         })
     }
 
-    /// The table as messages name it.
+    /// The description of the table in messages.
     pub(crate) fn describe(name: &str) -> String {
         format!("{name} table (format {FORMAT})")
     }

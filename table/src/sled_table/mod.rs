@@ -1,4 +1,4 @@
-//! A table on disk, kept by sled.
+//! A table on disk, stored in a sled database.
 
 mod call;
 mod checkpoint_count;
@@ -33,7 +33,7 @@ use crate::sled_table::options::SledOptions;
 use crate::sled_table::store::{DIGEST_KEY, OpenFailure, Store};
 use crate::{Batch, Entry, Table, TableError};
 
-/// A table in a separate directory. The documentation of the [crate] lists what is added to sled.
+/// A table in a separate directory. The documentation of the [crate] lists the additions to sled.
 pub struct SledTable {
     name: &'static str,
     /// Its drop writes no checkpoint, so only changes up to the last checkpoint are durable.
@@ -52,7 +52,7 @@ pub struct SledTable {
     directory: Directory,
 }
 
-/// The result of opening a table, which says whether damaged contents were set aside.
+/// The result of opening a table: the table, and the path of any damaged contents that were set aside.
 #[derive(Debug)]
 pub struct OpenedTable {
     /// Ready for use; lacks the former contents if they were set aside.

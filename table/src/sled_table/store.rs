@@ -143,7 +143,7 @@ fn read_everything(database: &Database) -> sled::Result<StoredContents> {
     Ok(found)
 }
 
-/// Compares the contents with their digest and with the last checkpoint. Returns the digest, or what is wrong.
+/// Compares the contents with their digest and with the last checkpoint. Returns the digest, or a description of the damage.
 fn compare(found: &StoredContents, checkpoint_count: &CheckpointCount) -> Result<Digest, String> {
     let Some(digest) = found.stored else {
         return Err("the digest of its contents is missing".to_owned());

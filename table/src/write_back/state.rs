@@ -63,7 +63,7 @@ impl WriteBack {
             {
                 let mut memory = self.write();
                 self.check()?;
-                // The batch of a `PackedTable` may exceed the limit by itself.
+                // An empty memtable accepts any batch, because a single batch of a `PackedTable` may exceed the limit.
                 if memory.active.is_empty() || memory.active.bytes() + bytes <= MAX_BATCH_BYTES {
                     memory.active.merge(batch);
                     return Ok(memory.active.bytes());
@@ -179,7 +179,7 @@ impl WriteBack {
 }
 
 impl Memory {
-    /// The value of a key, or `Some(None)` if it has none. `None` if only the base table can tell.
+    /// The value of a key, or `Some(None)` if it has none. `None` on a miss, which requires a read of the base table.
     fn find(&self, key: &[u8]) -> Option<Option<&[u8]>> {
         let found = self.active.find(key).or_else(|| self.immutable.find(key));
         found.or_else(|| self.cache.find(key))

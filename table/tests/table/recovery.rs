@@ -267,7 +267,7 @@ fn create_churned_table(directory: &Path) -> Model {
 fn damage(file: &str, cases: usize, corrupt: impl Fn(&File, u64, usize)) -> (usize, usize) {
     let parent = tempfile::tempdir().unwrap();
     // sled writes a snapshot at each opening. It reads data older than the snapshot only on demand. Newer data is the end of the log, where
-    // sled silently drops what it cannot read. So the test damages a table with a snapshot, and one without.
+    // sled silently drops unreadable data. So the test damages a table with a snapshot, and one without.
     let young = parent.path().join("young");
     let model = create_churned_table(&young);
     let old = parent.path().join("old");

@@ -11,7 +11,7 @@ use unanimo_table::Table;
 
 const ENTRIES: usize = 1000;
 
-/// sled treats a read error as the end of its log, and overwrites what follows.
+/// sled treats a read error as the end of its log, and overwrites the rest of the log.
 #[test]
 fn open_reports_a_read_error_and_changes_nothing() {
     if let Some(directory) = env::var_os(CHILD) {
