@@ -22,8 +22,8 @@ const CONNECTIONS_PER_ADDRESS: usize = 200;
 /// Maximum memory of the node for each idle connection, on average. Most of it is for the buffers of HTTP/2.
 const MAX_BYTES_PER_CONNECTION: usize = 32 * 1024;
 
-/// What idle connections send: nothing, a part of the HTTP/2 preface, or the whole preface with empty settings. None of these connections
-/// answers pings.
+/// The bytes that idle connections send: nothing, a part of the HTTP/2 preface, or the whole preface with empty settings. None of these
+/// connections answers pings.
 const PREFIXES: [&[u8]; 3] = [b"", b"PRI * HTTP/2.0\r\n", HTTP2_PREFACE];
 /// If a connection stays open longer, the node has set no deadline for it.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(12);

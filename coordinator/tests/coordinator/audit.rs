@@ -98,7 +98,7 @@ async fn every_node_has_the_commands_of_operators_and_their_results() {
         until_refused(async || alice.remove_node(nowhere.clone()).await).await;
         expected.push(entry("operator/alice", index, "RemoveNode node=77", Some("")));
     }
-    // A node's call that changes nothing is not recorded.
+    // The trail omits a node's call that changes nothing.
     let listed = v1::AddNodeRequest {
         cluster: "test".to_owned(),
         node: 2,

@@ -222,7 +222,7 @@ fn four_commands_form_a_cluster_with_tls_that_operators_can_inspect_and_change()
     let next = cluster.leader();
     assert_ne!(next, successor);
     let any = cluster.address(next);
-    until("a status that names the silent node", || {
+    until("a status that names the stopped node", || {
         let output = cluster.operate(&["status", "--json", &any]);
         let status: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
         output.status.code() == Some(3) && status["nodes"][successor]["answers"] == false
@@ -279,7 +279,7 @@ fn a_node_can_be_replaced_by_a_new_one_under_a_new_id() {
     });
     cluster.nodes[lost].kill().unwrap();
     cluster.nodes[lost].wait().unwrap();
-    // The new node has an id, a certificate and a folder of its own, and joins.
+    // The replacement node joins with a new id, certificate and data folder.
     let port = free_port();
     cluster.make_certificates(&["node", "4"]);
     cluster.configure(1, "node4.toml", |sample| {
@@ -321,7 +321,7 @@ fn a_node_can_be_replaced_by_a_new_one_under_a_new_id() {
             .status(cluster.leader())
             .contains(&format!("{own} (voter)"))
     });
-    until("the lost node is gone", || {
+    until("the lost node is removed", || {
         let status = cluster.status(cluster.leader());
         status.contains("cluster      demo")
             && !status.contains(&format!("{} (voter)", cluster.address(lost)))

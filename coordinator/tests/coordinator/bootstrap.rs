@@ -167,7 +167,7 @@ async fn a_removed_id_cannot_rejoin_with_an_empty_folder() {
     assert!(error.contains("disk was lost") && error.contains("n4"), "{error}");
 }
 
-/// If the leader knows that the node has acknowledged log entries, the node is refused although its `Waiting` marker says that it is new.
+/// A node is refused if the leader has recorded its acknowledgement of log entries, even though its `Waiting` marker identifies it as new.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_lost_its_log_but_not_its_markers_is_refused() {
     // Elections must be rare, because a new leader would not know which entries the stopped node has acknowledged.

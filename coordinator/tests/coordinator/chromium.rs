@@ -113,7 +113,7 @@ impl Chromium {
         // The error is ignored: if the browser has ended, the wait for its answer fails.
         let _ = write!(self.commands.as_mut().unwrap(), "{command}\0");
         loop {
-            // The first answer waits for the browser's cold start.
+            // The timeout is long, because the first reply includes the browser's cold start.
             let message = self.messages.recv_timeout(TIMEOUT * 3);
             let message = message.unwrap_or_else(|error| {
                 panic!("{method}: chromium does not answer ({error}); ./test installs it")

@@ -117,8 +117,8 @@ async fn an_empty_process_at_the_old_address_does_not_make_a_moved_member_a_copy
     until_listed(&cluster).await;
 }
 
-/// A leader without a majority may hold log entries that the other nodes have since truncated. A node that lacks such an entry therefore
-/// is not necessarily running from an old copy.
+/// A leader without a majority may hold log entries that the other nodes have since truncated. So a node that lacks such an entry does not
+/// necessarily run from an old copy.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_without_a_majority_reports_no_stale_copy() {
     let mut cluster = TestCluster::start_with_short_elections().await;

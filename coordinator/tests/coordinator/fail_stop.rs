@@ -23,7 +23,7 @@ use unanimo_core::{Decision, Timestamp, TransactionId};
 use unanimo_proto::transport::{Clock, SystemClock};
 use unanimo_proto::v1::{self, admin_client::AdminClient, coordinator_client::CoordinatorClient};
 
-/// Where the nodes' standard error goes.
+/// The destination of the nodes' standard error.
 #[derive(Clone, Copy, PartialEq)]
 enum LogSink {
     File,
@@ -100,7 +100,7 @@ impl Nodes {
             text += &format!("[[peers]]\nnode = {}\naddress = \"{address}\"\n", peer + 1);
         }
         // Small files, and few deliveries to unreachable members, keep the load of the test low. The election timeouts match `TestCluster`:
-        // a busy machine may keep a leader silent for seconds.
+        // a busy machine may stall a leader for seconds.
         text += "[raft]\nlog_segment_mib = 8\nelection_min_ms = 2000\nelection_max_ms = 4000\n[limits]\ncompleting = 1\n";
         let config = self.file(index, "toml");
         fs::write(&config, text).unwrap();

@@ -38,7 +38,7 @@ def main():
 
     class Participant(services.ParticipantServicer):
         def Prepare(self, request, context):
-            # The generation that it is registered with.
+            # The generation under which the test registers this participant.
             return wire.PrepareReply(yes=wire.PrepareReply.Yes(generation=1, position=1), **sender(request))
 
         def Commit(self, request, context):

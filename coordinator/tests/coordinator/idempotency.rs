@@ -1,5 +1,5 @@
 //! Duplicate requests run once (R12): under the same transaction id, or under the same idempotency key, through any node, across
-//! leader changes, and for as long as outcomes are remembered.
+//! leader changes, and for as long as the cluster retains outcomes.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};

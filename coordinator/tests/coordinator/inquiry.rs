@@ -154,7 +154,7 @@ async fn a_refused_inquiry_does_not_block_the_rest_of_its_batch() {
             };
             assert!(
                 !a.received().contains(&asked),
-                "no participant is asked: {expected_text}"
+                "no participant gets a Prepare: {expected_text}"
             );
         }
     }
@@ -192,7 +192,7 @@ async fn a_far_future_id_is_not_adopted() {
     );
     assert!(
         a.received().is_empty(),
-        "no participant is asked: {:?}",
+        "no participant is called: {:?}",
         a.received()
     );
 }

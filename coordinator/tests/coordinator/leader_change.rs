@@ -79,7 +79,7 @@ async fn a_leader_that_steps_down_ends_its_transactions() {
     assert!(submitted.await.unwrap().is_err());
 }
 
-/// A leader that stops waits this long for transactions that are voting.
+/// Drain timeout: how long a stopping leader waits for transactions in their voting phase.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[tokio::test(flavor = "multi_thread")]

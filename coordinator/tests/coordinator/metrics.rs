@@ -238,7 +238,7 @@ async fn expired_and_premature_ids_and_overload_are_counted_by_reason() {
         TestParticipant::start(&cluster, "a").await,
         TestParticipant::start(&cluster, "b").await,
     );
-    eventually("the cluster knows the time", async || {
+    eventually("cluster time has started", async || {
         cluster
             .poll_status(0)
             .await

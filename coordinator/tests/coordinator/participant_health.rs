@@ -255,7 +255,7 @@ async fn an_address_that_another_service_has_taken_over_is_avoided_and_logged_on
             is_avoided().await?.then_some(())
         })
         .await;
-        eventually("it answers a probe", async || {
+        eventually("the avoided address answers a probe", async || {
             (!is_avoided().await?).then_some(())
         })
         .await;

@@ -1,4 +1,4 @@
-//! Retention of decisions (R7), whatever the clocks show (R8).
+//! Retention of decisions (R7), regardless of clock skew and jumps (R8).
 
 use std::time::Duration;
 

@@ -148,8 +148,8 @@ async fn status_of(cluster: &TestCluster, name: &str) -> v1::ParticipantStatus {
 }
 
 /// Runs a scenario in which the coordinator must fail over to another process without backing off. The scenario returns the participant's
-/// last error, which a backoff sets. A run with an error is retried, because a machine stall may be the cause. The error of a late vote is
-/// tolerated, because the coordinator takes two seconds to detect that a process hangs.
+/// last error, which the coordinator sets when it backs off. A run with an error is retried, because a machine stall may be the cause. The
+/// error of a late vote is tolerated, because the coordinator takes two seconds to detect that a process hangs.
 async fn without_backoff(mut scenario: impl AsyncFnMut() -> String) {
     let mut attempts = Attempts::start();
     loop {
@@ -297,7 +297,7 @@ async fn an_address_that_refuses_connections_gets_no_calls_until_it_answers() {
             (known.failing_addresses == [absent.clone()]).then_some(())
         })
         .await;
-        eventually("the others share the work", async || {
+        eventually("the other processes share the work", async || {
             transact().await;
             let mut others = orders.processes.iter().map(|process| &process.participant);
             others.all(|process| !process.received().is_empty()).then_some(())

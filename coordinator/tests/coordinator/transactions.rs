@@ -1,4 +1,4 @@
-//! Waiting transactions: what operators see of them, and how operators can end them.
+//! How operators list, diagnose and end waiting transactions.
 
 use std::time::{Duration, Instant};
 
@@ -359,7 +359,7 @@ async fn a_member_that_acknowledged_is_removed_while_another_is_unreachable() {
     until_cause(&operator(&cluster, next), t, "ended").await;
 }
 
-/// Readers of the audit trail need the reason.
+/// These commands require a reason, because the audit trail records it for later readers.
 #[tokio::test]
 async fn commands_that_decide_or_end_a_transaction_need_a_reason() {
     let cluster = TestCluster::start(1).await;
@@ -476,7 +476,7 @@ async fn without_a_quorum_a_node_reports_its_local_state() {
 
     let stuck = until_cause(&operator, t, "no_quorum").await;
     assert_eq!(stuck["known"]["decision"], "committed");
-    // The node also lists transactions about which participants in doubt inquire.
+    // The node also lists transactions for which it has received an inquiry from a participant in doubt.
     let answer = inquire_one(&cluster, left, &a, inquiry(undecided, &branches)).await;
     assert!(matches!(answer, Answer::Undecided(_)), "{answer:?}");
     let known = open_at(&operator, "b").await.unwrap();

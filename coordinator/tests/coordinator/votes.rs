@@ -26,7 +26,7 @@ async fn outcome_at(
 /// The longest stall that a scenario tolerates. After a longer one, the leader or its successor retries calls to participants.
 const STALL: Duration = Duration::from_secs(2);
 
-/// What the participant has received about a transaction.
+/// The messages that the participant has received about a transaction.
 fn received_about(participant: &TestParticipant, transaction: TransactionId) -> Vec<ReceivedMessage> {
     let (mut received, about) = (participant.received(), transaction.to_string());
     received.retain(|message| match message {

@@ -114,7 +114,7 @@ pub(crate) async fn admin(address: &str) -> AdminClient<Channel> {
     .await
 }
 
-/// A port that stays reserved for this process, so that nothing else takes it while a node is down.
+/// A port that stays reserved for this process, so that no other process binds it while a node is down.
 pub(crate) fn free_port() -> u16 {
     static BLOCKS: Mutex<Vec<PortBlock>> = Mutex::new(Vec::new());
     static ALLOCATED: AtomicU16 = AtomicU16::new(0);
@@ -184,8 +184,8 @@ struct RunningNode {
     task: JoinHandle<Result<(), RunError>>,
 }
 
-/// The default election timeout. It is long so that leaders change only when a test wants it, although a busy machine or disk may keep a
-/// leader silent for seconds.
+/// The default election timeout. A busy machine or disk may stall a leader for seconds, so the timeout is long: the leader should change
+/// only when a test causes it.
 const LONG_ELECTION_MS: (u64, u64) = (2000, 4000);
 /// An election timeout longer than any stall, for tests that need a stable leader and only one election.
 const RARE_ELECTION_MS: (u64, u64) = (15_000, 30_000);
@@ -495,7 +495,7 @@ pub(crate) async fn listen(address: &str) -> TcpListener {
     }
 }
 
-/// As `run`, with another clock, and optionally another connector.
+/// As `run`, with an injected clock, and optionally an injected connector.
 async fn run_with_parts(
     config: Config,
     clock: Arc<ShiftedClock>,

@@ -31,7 +31,7 @@ pub(crate) enum ReceivedMessage {
 }
 
 impl ReceivedMessage {
-    /// A Prepare. Without an operation it asks for the vote again.
+    /// A Prepare. Without an operation, it is a repeated vote request.
     pub(crate) fn prepare(transaction: TransactionId, operation: Option<&str>) -> Self {
         Self::Prepare {
             transaction: transaction.to_string(),
@@ -55,13 +55,13 @@ impl ReceivedMessage {
 /// The script of a participant.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Behaviour {
-    /// None withholds the reply until a test sets a vote.
+    /// If `None`, the participant withholds the reply until a test sets a vote.
     pub(crate) vote: Option<Vote>,
     /// The vote for a Prepare without the operation.
     pub(crate) vote_again: Option<Vote>,
     /// The promise state that its Yes votes report.
     pub(crate) promise: prepare_reply::Promise,
-    /// False rejects decisions as unavailable.
+    /// If false, the participant rejects decisions as unavailable.
     pub(crate) acknowledges: bool,
     /// Refuses decisions until an operator settles the branch.
     pub(crate) sets_aside: bool,
@@ -77,7 +77,7 @@ pub(crate) struct Behaviour {
     pub(crate) refuses: Option<ErrorReason>,
     /// Leaves the vote out of its replies.
     pub(crate) omits_vote: bool,
-    /// False rejects streams, so that the coordinator falls back to unary calls.
+    /// If false, the participant rejects streams, so that the coordinator falls back to unary calls.
     pub(crate) has_streams: bool,
     /// The reply to `GetBranch`. `None` simulates a participant that does not implement the call.
     pub(crate) branch: Option<v1::BranchStatus>,

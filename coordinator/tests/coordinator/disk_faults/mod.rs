@@ -2,7 +2,7 @@
 //!
 //! Both faults need root, and failing system calls also need `strace`. The tests fail if either is missing: a skip proves nothing.
 
-#![allow(dead_code, reason = "each test file uses what it needs")]
+#![allow(dead_code, reason = "each test file uses only some of these helpers")]
 
 use std::fs::{self, File};
 use std::io::{BufRead as _, BufReader, Write as _};
@@ -117,7 +117,7 @@ impl FailingCalls {
             output.contains("attached"),
             "strace failed to attach (it needs root): {output}"
         );
-        // Drains its messages about new threads, so that it never blocks.
+        // Drains strace's messages about new threads, so that strace never blocks on the pipe.
         std::thread::spawn(move || std::io::copy(&mut stderr, &mut std::io::sink()));
         Self { strace, log }
     }
