@@ -52,9 +52,9 @@ pub enum SoakError {
     /// A run ended without a result.
     #[error("the run in {} failed: {source}", folder.display())]
     Run {
-        /// Where the failed run has its files.
+        /// The folder of the failed run.
         folder: PathBuf,
-        /// What stopped the run.
+        /// The error that stopped the run.
         source: Box<RunError>,
     },
     /// A report cannot be written.
@@ -63,9 +63,9 @@ pub enum SoakError {
     /// The files of a successful run cannot be deleted.
     #[error("cannot clean up {}: {source}", path.display())]
     CleanUp {
-        /// What was to be deleted.
+        /// The path that could not be deleted.
         path: PathBuf,
-        /// Why deleting it failed.
+        /// The error that the operating system reported.
         source: io::Error,
     },
 }

@@ -1,4 +1,4 @@
-//! The private network on a real machine: rules affect real connections, and nothing is left behind.
+//! The private network on a real machine: rules affect real connections, and a run leaks no resources.
 //!
 //! The network needs root. Without root the tests fail, because a skipped test looks like a pass.
 
@@ -235,7 +235,7 @@ fn left_behind(folder: &str) -> Vec<String> {
         .collect()
 }
 
-/// Waits until nothing of a cluster in this folder is left. The kernel releases a loop device late if another program has it open.
+/// Waits until the cluster in this folder holds no resources. The kernel releases a loop device late if another program has it open.
 fn wait_for_cleanup(folder: &str) {
     let deadline = Instant::now() + TIMEOUT;
     loop {
@@ -347,7 +347,7 @@ fn an_interrupted_or_killed_run_is_cleaned_up() {
     wait_for_cleanup(&interrupted);
     // SIGKILL prevents a cleanup: the processes end with their parent, and the next run unmounts the disks.
     let killed = run("killed", "-KILL");
-    wait_until("its processes are gone", || {
+    wait_until("its processes have exited", || {
         jepsen_style_tests::cluster::sweep_disks();
         left_behind(&killed).is_empty()
     });

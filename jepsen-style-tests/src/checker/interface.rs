@@ -40,7 +40,7 @@ pub enum Verdict {
 pub struct Findings {
     /// The checker's name.
     pub checker: String,
-    /// What this checker alone concludes about the run.
+    /// This checker's verdict on the run.
     pub verdict: Verdict,
     /// The violations in the order in which the checker found them, at most 20 of each kind.
     pub violations: Vec<Violation>,
@@ -55,7 +55,7 @@ pub struct Findings {
 pub struct Violation {
     /// Its kind: `half_committed`, `money_created`.
     pub kind: String,
-    /// What was observed that breaks the invariant.
+    /// The observation that violates the invariant.
     pub what: String,
     /// The line of the history that shows it, if one does.
     pub event: Option<u64>,

@@ -2,9 +2,9 @@
 //!
 //! # Conventions for the names and evidence of faults
 //!
-//! A fault's name consists of words joined by `-`. These words tell the checkers what the fault did:
+//! A fault's name consists of words joined by `-`. The checkers classify a fault by these words:
 //!
-//! | Word in the name | What the fault did | Consequence for the checkers |
+//! | Word in the name | Effect of the fault | Consequence for the checkers |
 //! |---|---|---|
 //! | `clock`, `drift`, `monotonic` | It changed clocks of processes. | Times from those clocks are not compared. |
 //! | `replay`, `late`, `hold` | It delayed or replayed messages. | A process may refuse such messages. |

@@ -329,7 +329,7 @@ fn missing_evidence_is_never_a_pass() {
             "{what}: {findings:#?}"
         );
     }
-    // Without a history only checkers that need nothing but evidence pass.
+    // Without a history, a checker passes only if the evidence is its sole input.
     let mut run = everything();
     run.history.events.clear();
     for checker in all() {

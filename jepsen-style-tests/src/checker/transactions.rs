@@ -241,8 +241,8 @@ impl<'a> Transaction<'a> {
 
     /// The operations whose answers are about this transaction.
     ///
-    /// If a client reuses an id for a different request, the answer says only that this second request can never commit. It says nothing
-    /// about the request that owns the id. The owner is the request that was reported as committed.
+    /// If a client reuses an id for a different request, the answer means only that this second request can never commit. It does not
+    /// apply to the request that owns the id. The owner is the request that was reported as committed.
     pub(super) fn operations(&self) -> Vec<Attempt<'a>> {
         let owners = match self.requests() {
             one if one.len() <= 1 => one,

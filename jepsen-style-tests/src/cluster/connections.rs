@@ -1,4 +1,4 @@
-//! Connections of the harness, each with the certificate of the role in which it calls.
+//! Connections of the harness, each authenticated with the certificate of the caller's role.
 
 use std::collections::BTreeMap;
 use std::fmt;

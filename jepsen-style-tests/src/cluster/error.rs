@@ -32,7 +32,7 @@ pub enum ClusterError {
     Database {
         /// The participant that uses the server.
         member: Member,
-        /// How the operation on the server failed.
+        /// The error of the operation on the server.
         source: DatabaseError,
     },
     /// The certificates cannot be made or used.
@@ -52,7 +52,7 @@ pub enum ClusterError {
     /// The wait for a condition timed out.
     #[error("{what} did not happen within {within:?}")]
     TimedOut {
-        /// What was awaited.
+        /// The awaited condition.
         what: String,
         /// The timeout that expired.
         within: Duration,

@@ -1,4 +1,4 @@
-//! The outcomes of transactions, as each node itself knows them.
+//! The outcomes of transactions, from each node's local state.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -23,7 +23,7 @@ const FORWARDED: &str = "unanimo-forwarded";
 /// The metadata entry that names the original client of a forwarded call by the URI in its certificate.
 const CALLER: (&str, &str) = ("unanimo-caller", "spiffe://jepsen/client/clients");
 
-/// Queries every node for the outcomes that it knows locally, without forwarding to the leader. Returns the outcomes, and the errors of
+/// Queries every node for its local outcomes, without forwarding to the leader. Returns the outcomes, and the errors of
 /// nodes that could not be queried.
 ///
 /// Followers learn decisions slightly later than the leader, so a decision that only some nodes have is polled until the

@@ -1,4 +1,4 @@
-//! Evidence from the Raft logs of nodes, each checked by itself and compared with the others.
+//! Evidence from the Raft logs of nodes, each checked individually and compared with the others.
 
 use std::collections::hash_map::DefaultHasher;
 use std::collections::{BTreeMap, BTreeSet};

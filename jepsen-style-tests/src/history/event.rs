@@ -64,7 +64,7 @@ pub enum Kind {
     Info,
 }
 
-/// What a client asks of the cluster.
+/// A client's request to the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", tag = "f")]
 pub enum Call {
@@ -77,12 +77,12 @@ pub enum Call {
         /// The idempotency key it was submitted with.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         key: Option<String>,
-        /// What the transaction does, cell by cell.
+        /// The transaction's operations, each on one cell.
         steps: Vec<Step>,
     },
     /// Queries a transaction's outcome at one node.
     Query {
-        /// The transaction whose outcome is asked for.
+        /// The queried transaction.
         transaction: Tx,
         /// The node, by its id.
         node: u64,
@@ -113,7 +113,7 @@ pub struct Step {
     pub participant: String,
     /// The cell's name within that participant.
     pub cell: String,
-    /// What is done to the cell.
+    /// The action on the cell.
     pub action: Action,
 }
 
@@ -123,7 +123,7 @@ pub struct Step {
 pub enum Action {
     /// Adds to the cell's number. The participant votes No if the result is below the floor.
     Add {
-        /// What is added; negative to subtract.
+        /// The amount to add; negative to subtract.
         delta: i64,
         /// The lowest allowed result.
         floor: i64,

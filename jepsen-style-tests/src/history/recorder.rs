@@ -47,7 +47,7 @@ pub enum HistoryError {
     /// The file cannot be read or written.
     #[error("cannot read or write the history {}: {source}", path.display())]
     File {
-        /// Where the history is stored.
+        /// The history file.
         path: PathBuf,
         /// The error that the operating system reported.
         source: io::Error,
@@ -55,11 +55,11 @@ pub enum HistoryError {
     /// A line is malformed.
     #[error("malformed event in line {line} of {}: {source}", path.display())]
     Line {
-        /// Where the history is stored.
+        /// The history file.
         path: PathBuf,
-        /// Which line, from 1.
+        /// The line number, starting at 1.
         line: usize,
-        /// Why the line does not parse as an event.
+        /// The parse error.
         source: serde_json::Error,
     },
 }
@@ -117,7 +117,7 @@ impl Recorder {
         self.push(pending.process, Kind::Fail, call, answer, Some(error));
     }
 
-    /// Records an unknown outcome. Returns the new process as which the client continues.
+    /// Records an unknown outcome. Returns the client's new logical process.
     pub fn info(&self, pending: PendingCall, call: Call, error: String) -> Process {
         self.push(pending.process, Kind::Info, call, None, Some(error));
         self.new_process()

@@ -96,7 +96,7 @@ impl World {
         })
     }
 
-    /// Waits until all messages have taken effect. A timeout is not an error, because the audit reports what is missing.
+    /// Waits until all messages have taken effect. A timeout is not an error, because the audit reports the missing effects.
     async fn wait_until_quiet(&mut self, shop: &PostgresConnection) -> Result<(), BoxError> {
         retry_dead_letters(&self.setup.shop.database).await?;
         let deadline = Instant::now() + ARRIVAL_TIMEOUT;

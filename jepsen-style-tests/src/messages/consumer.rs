@@ -82,7 +82,7 @@ pub(super) async fn ship(sql: &mut Sql, ship: ShipOrder) -> Result<Vote, BoxErro
     Ok(Vote::Yes)
 }
 
-/// The operation of the stock: takes what was ordered.
+/// The operation of the stock service: records that the order was taken from stock.
 pub(super) async fn take(sql: &mut Sql, order: Order) -> Result<Vote, BoxError> {
     let insert = "insert into taken (key, number) values ($1, $2)";
     sql.execute(insert, &[&order.key, &order.number]).await?;

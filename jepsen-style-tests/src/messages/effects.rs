@@ -1,4 +1,4 @@
-//! Compares the effects of messages with what was sent.
+//! Compares the effects of messages with the sent messages.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::ops::AddAssign;

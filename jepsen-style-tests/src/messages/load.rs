@@ -19,8 +19,8 @@ use crate::random::Seed;
 /// The number of different keys.
 pub(super) const KEYS: u64 = 64;
 
-/// Concurrent writers, and the pause of each between two transactions: up to 80 messages a second, which a build without optimisations
-/// can handle.
+/// The number of concurrent writers, and each writer's pause between transactions. Together they limit the load to 80 messages a second,
+/// which an unoptimised build can handle.
 const WRITERS: u64 = 4;
 const PAUSE: Duration = Duration::from_millis(50);
 
@@ -42,7 +42,7 @@ pub(super) async fn send_orders(database: &PostgresConnector, seed: Seed, until:
     }
     select! {
         confirmed = writers.join_all() => confirmed.into_iter().sum(),
-        () = measure(database, &in_flight) => unreachable!("measuring does not end"),
+        () = measure(database, &in_flight) => unreachable!("the measurement loop never returns"),
     }
 }
 

@@ -29,7 +29,7 @@ pub struct MutantRow {
     pub runs_needed: bool,
     /// Whether this detector uses real processes.
     pub real: bool,
-    /// What was run to find the mutant.
+    /// The run or tests that searched for the mutant.
     #[serde(rename = "hunt")]
     pub detector: String,
     /// The checkers with their violations, or the tests, that found the mutant.

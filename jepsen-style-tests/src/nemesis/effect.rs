@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 /// Marker that a fault's description puts before each quoted log line of an expected panic.
 pub(crate) const EXPECTED_PANIC: &str = "; expected panic: ";
 
-/// What a fault caused: a description for the report, and a typed response for the checkers.
+/// The effect of a fault: a description for the report, and a typed response for the checkers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FaultEffect {
     /// The observation, for the report.

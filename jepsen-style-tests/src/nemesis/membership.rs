@@ -77,7 +77,7 @@ impl Fault for Membership {
                 .map(Member::Participant)
                 .collect();
             for participant in participants {
-                // Without a restart the participant would know no current node after several replacements.
+                // Without a restart the participant would have no current node's address after several replacements.
                 let ended = cluster.restart(participant).await?;
                 if !ended.success() {
                     return Err(NemesisError::Other(format!(

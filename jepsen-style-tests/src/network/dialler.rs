@@ -53,7 +53,7 @@ impl Diallers {
     }
 }
 
-/// The inodes of a process's sockets. Empty for processes that we may not inspect.
+/// The inodes of a process's sockets. Empty for processes that the harness may not inspect.
 fn inodes(process: &str) -> BTreeSet<u64> {
     let Ok(files) = fs::read_dir(format!("/proc/{process}/fd")) else {
         return BTreeSet::new();
@@ -90,7 +90,7 @@ mod tests {
 
     #[test]
     fn a_process_is_found_by_its_listener() {
-        // Listens, connects to us, and waits until we close the connection.
+        // The child listens, connects to the test, and waits until the test closes the connection.
         const PROGRAM: &str = "import socket, sys\n\
             listener = socket.create_server(('127.0.0.1', 0))\n\
             stream = socket.create_connection(('127.0.0.1', int(sys.argv[1])))\n\

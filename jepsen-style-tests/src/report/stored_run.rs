@@ -44,7 +44,7 @@ pub enum ReportError {
     Content {
         /// The file that does not parse.
         path: PathBuf,
-        /// What is wrong with its JSON.
+        /// The JSON parse error.
         source: serde_json::Error,
     },
 }

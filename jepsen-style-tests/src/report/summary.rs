@@ -53,7 +53,7 @@ pub struct ReportedViolation {
     pub checker: String,
     /// The violated invariant.
     pub kind: String,
-    /// What was observed that breaks the invariant.
+    /// The observation that violates the invariant.
     pub what: String,
     /// The line of the history that shows the violation, counted from 0.
     pub event: Option<u64>,

@@ -22,13 +22,13 @@ pub(super) fn number(value: impl Into<i128>) -> String {
     text
 }
 
-/// "3 faults", "1 fault".
+/// Formats a count with its noun: "3 faults", "1 fault".
 pub(super) fn pluralize(count: u64, one: &str) -> String {
     let plural = if count == 1 { "" } else { "s" };
     format!("{} {one}{plural}", number(count))
 }
 
-/// "230 ms", "1.2 s".
+/// Formats a duration: "230 ms", "1.2 s".
 pub(super) fn millis(ms: u64) -> String {
     match ms {
         0..1_000 => format!("{ms} ms"),
@@ -50,7 +50,7 @@ pub(super) fn verdict(verdict: Verdict) -> &'static str {
     }
 }
 
-/// "money_lost" as text: "money lost".
+/// Formats a kind of violation: "money_lost" becomes "money lost".
 pub(super) fn kind(kind: &str) -> String {
     kind.replace('_', " ")
 }

@@ -77,10 +77,10 @@ pub enum StoreError {
     /// The cells cannot be opened.
     #[error("cannot open the cells: {0}")]
     Table(#[from] TableError),
-    /// The cells are damaged, and nothing can rebuild them.
+    /// The cells are damaged and cannot be rebuilt.
     #[error(
         "the cells were damaged; the damaged files were moved to {}. The cluster refuses older copies of the data folder; \
-         docs/operations/runbook.md, \"Lost or old participant data\", says what can be done",
+         see docs/operations/runbook.md, \"Lost or old participant data\"",
         set_aside.display()
     )]
     SetAside {

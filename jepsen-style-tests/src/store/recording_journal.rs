@@ -1,4 +1,4 @@
-//! Decorators that record evidence for stores with a database: when decisions arrive, and what was promised.
+//! Decorators that record evidence for stores with a database: the arrival times of decisions, and the promises.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};

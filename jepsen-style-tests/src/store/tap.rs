@@ -49,7 +49,7 @@ struct TappedCall {
     done: bool,
 }
 
-/// What happens to a call.
+/// How the tap handles a call.
 enum Arrival {
     /// Forwarded to the participant. Carries the call's number if the call is recorded.
     Forwarded(Option<u64>),

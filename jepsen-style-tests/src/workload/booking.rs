@@ -145,7 +145,7 @@ impl Work for Traveller {
 }
 
 impl Traveller {
-    /// Books a random journey. At each participant it first reads what is available.
+    /// Books a random journey. At each participant it first reads the available amount.
     fn book(&mut self) -> Call {
         let journey = Journey {
             flight: skewed_index(&mut self.random, ITEMS_PER_KIND),

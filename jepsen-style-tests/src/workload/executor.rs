@@ -169,7 +169,7 @@ impl Executor {
         self.record_outcome(process, pending, call, outcome)
     }
 
-    /// This node, or the one that has replaced it: workloads know only the initial ids. Each replacement removes the oldest node and takes
+    /// This node, or the one that has replaced it: workloads use only the initial ids. Each replacement removes the oldest node and takes
     /// the next id, so the two ids differ by a multiple of the cluster's size.
     fn current_node(&self, node: u64) -> u64 {
         let size = self.nodes.len() as u64;

@@ -16,7 +16,7 @@ pub enum Request {
 /// A call with its options.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClientRequest {
-    /// What the client asks of the cluster.
+    /// The client's request to the cluster.
     pub call: Call,
     /// Delay before the call.
     pub after: Duration,

@@ -90,7 +90,7 @@ fn judge(
     if !applied.is_empty() && (failed || transaction.first(DecisionKind::Abort).is_some()) {
         findings.violate(
             "aborted_and_applied",
-            format!("{tx} was aborted, and applied at {applied:?}"),
+            format!("{tx} was aborted, but applied at {applied:?}"),
             line,
         );
         return;

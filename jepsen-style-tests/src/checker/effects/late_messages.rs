@@ -55,7 +55,7 @@ impl Checker for LateMessages {
             }
             if found.holding > 0 && found.in_doubt == 0 {
                 let what = format!(
-                    "{name} holds the locks of {} transactions, and none is in doubt",
+                    "{name} holds the locks of {} transactions, but none is in doubt",
                     found.holding
                 );
                 findings.violate("locks_left", what, None);

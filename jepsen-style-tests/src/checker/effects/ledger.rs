@@ -33,7 +33,7 @@ impl Checker for Ledger {
                 .keys()
                 .filter(|cell| !participant.cells.contains_key(**cell))
             {
-                let what = format!("{name}/{cell} was changed, and does not exist");
+                let what = format!("{name}/{cell} was changed, but does not exist");
                 findings.violate("cell_lost", what, None);
             }
         }
@@ -83,7 +83,7 @@ fn compare(cell: &str, expected: &ExpectedCell, found: &CellEvidence, findings: 
             0 => {}
             1.. => findings.violate(
                 "value_lost",
-                format!("{cell}: {value} was appended and is missing"),
+                format!("{cell}: {value} was appended but is missing"),
                 None,
             ),
             _ => findings.violate(

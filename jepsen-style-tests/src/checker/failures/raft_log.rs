@@ -1,4 +1,4 @@
-//! V22: the Raft logs of all nodes agree, as far as their files show.
+//! V22: the Raft logs of all nodes agree. The check covers only the records that remain in their files.
 
 use crate::checker::{Case, Checker, Findings, needs};
 

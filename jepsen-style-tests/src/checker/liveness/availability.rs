@@ -234,7 +234,7 @@ mod tests {
         let locked = Answer::Aborted(format!("p1 voted No: {LOCKED}"));
         run.fail(Some(tx(5_000)), transfer(0), Some(locked));
         run.assert(&Availability, &[]);
-        // With all nodes down nothing can commit.
+        // No transaction can commit while all nodes are down.
         run.faults.clear();
         run.fault("kill-all", 1_000, 9_000, Some("killed"));
         run.assert(&Availability, &[]);

@@ -61,7 +61,7 @@ impl Checker for HonestUnknowns {
                         let only = transaction.attempts.len() == 1;
                         if reported == Some(DecisionKind::Commit) || only && committed(transaction, effects) {
                             let what = format!(
-                                "{tx} was reported as failed, and it committed (effects at {effects:?})"
+                                "{tx} was reported as failed, but it committed (effects at {effects:?})"
                             );
                             findings.violate("failed_and_committed", what, Some(line));
                         }
@@ -74,7 +74,7 @@ impl Checker for HonestUnknowns {
                     && !effects.is_empty()
                     && transaction.requests().len() <= 1
                 {
-                    let what = format!("{tx} was reported as aborted, and has effects at {effects:?}");
+                    let what = format!("{tx} was reported as aborted, but has effects at {effects:?}");
                     findings.violate("aborted_with_effect", what, Some(event.index));
                 }
             }

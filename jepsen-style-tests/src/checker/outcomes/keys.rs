@@ -242,7 +242,7 @@ mod tests {
         let again = run.begin(keyed(None, 5));
         run.complete_info(again);
         run.assert(&Keys, &[]);
-        // The effect of the retry is stored under the id that the retry had proposed, which only participants know.
+        // The effect of the retry is stored under the id that the retry had proposed, which only the participants have recorded.
         run.apply(tx(2), &transfer(5));
         run.assert(&Keys, &["effects_beside_the_key"]);
     }

@@ -1,4 +1,4 @@
-//! Checkers of decisions, and of the answers that clients got.
+//! Checkers of decisions, and of the answers that clients received.
 
 pub(super) mod agreement;
 pub(super) mod durability;

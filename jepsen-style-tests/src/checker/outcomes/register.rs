@@ -81,7 +81,7 @@ fn judge(
             findings.violate("stale_read", what, Some(event.index));
         }
     }
-    // The cluster may abort on its own. A commit needs a request.
+    // The cluster may abort unilaterally, but a commit needs a request.
     let asked = transaction
         .attempts
         .iter()

@@ -90,7 +90,7 @@ fn check_prepares_match<'a>(
     }
     for (name, _) in journals {
         if asked.contains(name.as_str()) && !promised.iter().any(|(promised, _)| promised == name) {
-            let what = format!("{tx} committed, and the journal of {name} has no prepare");
+            let what = format!("{tx} committed, but the journal of {name} has no prepare");
             findings.violate("promise_missing", what, line);
         }
     }

@@ -146,7 +146,7 @@ impl Database {
         Ok(())
     }
 
-    /// The user as which the participant logs in at its next start.
+    /// The participant's database user for its next start.
     pub fn user(&self) -> String {
         format!("store_{}", self.user)
     }

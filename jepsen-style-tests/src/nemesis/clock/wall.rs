@@ -230,7 +230,7 @@ fn is_right(ahead: &RangeInclusive<i64>, wrong_by_ms: i64) -> bool {
     }
 }
 
-/// Alternates the clock between the offset `ms` and the right time, until the future is dropped.
+/// Alternates the clock between the offset `ms` and the correct time, until the future is dropped.
 async fn strobe(clock: FakeClock, ms: i64, every: Duration) {
     loop {
         for wrong in [ClockSkew::Offset(ms), ClockSkew::Offset(0)] {

@@ -32,7 +32,7 @@ fn pick_member(cluster: &Cluster, random: &mut StdRng) -> Result<Member, Nemesis
     one.ok_or_else(|| NemesisError::Other("no participant has a database".to_owned()))
 }
 
-/// What a participant has replied so far.
+/// The replies that a participant has recorded so far.
 fn replies(cluster: &Cluster, member: Member) -> Result<BindingReplies, NemesisError> {
     let path = cluster.reply_log(member);
     reply_log::read(&path).map_err(|error| NemesisError::Other(format!("{}: {error}", path.display())))

@@ -21,7 +21,7 @@ pub(super) enum DamageKind {
 pub(super) struct Damage {
     /// The file, relative to the data folder.
     pub(super) file: PathBuf,
-    /// What was damaged, in words.
+    /// A description of the damage.
     pub(super) what: String,
 }
 
@@ -36,7 +36,7 @@ impl Damage {
         let folders: Vec<&Vec<PathBuf>> = files.values().collect();
         let file = folders.choose(random).and_then(|files| files.choose(random));
         let Some(file) = file else {
-            return Err(io::Error::other("there is nothing to damage"));
+            return Err(io::Error::other("no non-empty file to damage"));
         };
         let mut bytes = fs::read(file)?;
         let written = bytes

@@ -49,7 +49,7 @@ impl Fault for WipedFolder {
     ) -> BoxFuture<'a, Result<String, NemesisError>> {
         async move {
             let (member, process) = one_of(cluster, self.target, random).await?;
-            // Without this wait the other nodes may not know the process, and could not refuse it.
+            // Without this wait the other nodes may have no record of the process, and could not refuse it.
             cluster.wait_until_healthy(super::HEALTHY_TIMEOUT).await?;
             cluster.kill_together(&[member])?;
             let saved = FolderCopy::of(cluster, member, "")

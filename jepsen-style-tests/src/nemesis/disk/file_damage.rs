@@ -128,7 +128,7 @@ impl DamagedProcess {
                 };
                 Ok(response.described_as(format!("{member} refused to start{named}: {why}")))
             }
-            // Damage that has not been read yet may be found later.
+            // The process may detect the damage later, when it reads that part of the file.
             StartOutcome::Served => {
                 cluster.excuse_exit_at_any_time(member);
                 Ok(Response::Served.described_as(match output.contains(REBUILDING) {

@@ -85,7 +85,7 @@ async fn restore_health(cluster: &mut Cluster, allowed: Option<Member>) -> Resul
             cluster.note_healed();
         }
         // Passes all the remaining time to one call. Each call waits for the followers to reach the leader's current log index, so repeated
-        // short calls would chase a moving target.
+        // short calls could all time out while that index advances.
         let left = deadline.saturating_duration_since(Instant::now());
         match cluster.wait_until_healthy(left).await {
             Ok(()) => return Ok(()),

@@ -60,7 +60,7 @@ impl Start {
         let deadline = Instant::now() + TIMEOUT;
         loop {
             // Passes all the remaining time to one call. Each call waits for the followers to reach the leader's current log index, so
-            // repeated short calls would chase a moving target.
+            // repeated short calls could all time out while that index advances.
             let left = deadline.saturating_duration_since(Instant::now());
             let healthy = cluster.wait_until_healthy(left).await;
             // Checks for an exit before using `healthy`, because the process may have served and then exited.

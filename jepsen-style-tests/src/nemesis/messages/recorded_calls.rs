@@ -1,4 +1,4 @@
-//! The coordinator calls recorded by the participants' taps, and what they reveal about each transaction.
+//! The coordinator calls recorded by the participants' taps, and the state of each transaction that follows from them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -30,7 +30,7 @@ pub(super) struct RecordedCall {
     pub(super) message: Message,
     /// Whether it was held and never delivered.
     pub(super) held: bool,
-    /// What the participant replied.
+    /// The participant's reply.
     pub(super) answer: String,
 }
 
@@ -173,7 +173,7 @@ impl RecordedCalls {
         delivery: DeliveryKind,
         process: u32,
     ) -> MessageSituation {
-        // If two requests have the same id, the refusal of one says nothing about the other's outcome.
+        // If two requests have the same id, the refusal of one does not determine the other's outcome.
         let key = (to, transaction);
         let clear = !self.contested.contains(&transaction) && !self.read_only.contains(&key);
         let (ended, replied_by) = match self.ends.get(&key).filter(|_| clear) {

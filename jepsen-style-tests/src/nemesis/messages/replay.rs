@@ -24,7 +24,7 @@ const REPLAYED_TRANSACTIONS: usize = 8;
 /// A retention short enough for transactions to expire during a run.
 const WINDOW: Duration = Duration::from_secs(20);
 /// Timeout for the first transaction to expire at every participant. Far above [`WINDOW`], because expiry follows cluster time, which
-/// stands still during elections and falls behind on a busy machine.
+/// stops during elections and falls behind on a busy machine.
 const EXPIRY_TIMEOUT: Duration = Duration::from_secs(180);
 
 pub(super) struct Replay {

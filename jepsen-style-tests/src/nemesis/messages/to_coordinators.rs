@@ -272,7 +272,7 @@ pub(super) async fn earlier_registrations(cluster: &Cluster) -> Vec<CoordinatorE
     envelopes
 }
 
-/// The highest watermark that any node knows.
+/// The highest watermark of any node.
 pub(super) async fn watermark(cluster: &Cluster) -> Option<Tx> {
     let statuses = cluster.addresses().nodes().map(|(node, _)| cluster.status(node));
     let statuses = futures::future::join_all(statuses).await;

@@ -78,7 +78,7 @@ pub(super) fn caption(view: &RunView<'_>) -> String {
         .count();
     let accepted = audits.iter().filter(|audit| audit.accepted).count();
     format!(
-        "What each audit found when it read every account in one transaction: {} of {} committed. If a committed audit or \
+        "The total of each audit, which reads every account in one transaction: {} of {} committed. If a committed audit or \
          the final total differs from the expected total, money was created or lost.",
         accepted,
         pluralize(invoked as u64, "audit")

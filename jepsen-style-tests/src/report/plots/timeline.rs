@@ -18,7 +18,7 @@ pub(super) fn draw(view: &RunView<'_>, size: Size) -> Option<Markup> {
     let shown = count.min(LANES);
     let row = 14.0;
     let height = shown as f64 * row;
-    let mut plot = view.plot(size, "What each process did", height, Axis::none());
+    let mut plot = view.plot(size, "Operations by process", height, Axis::none());
     view.explain_outcomes(&mut plot);
     if shown < count {
         plot.explain(

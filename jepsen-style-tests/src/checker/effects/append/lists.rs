@@ -93,7 +93,7 @@ impl<'a> Lists<'a> {
         lists.find_writers();
         lists.find_ends(case, findings);
         lists.find_orders();
-        // A transaction whose appends were observed has committed, even if its client does not know; so its reads count, too.
+        // A transaction whose appends were observed has committed, even if its client received no outcome, so its reads count too.
         lists.commit_observed_transactions();
         lists.find_orders();
         lists

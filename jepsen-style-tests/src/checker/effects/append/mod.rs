@@ -1,5 +1,5 @@
 //! Isolation of transactions on lists, after Elle: appended values are unique, so each list shows the order of its writes and
-//! what each reader has seen.
+//! the writes that each reader observed.
 //!
 //! The order of each list implies dependencies between transactions: ww (appended next), wr (read an append), rw (did not see
 //! an append). A real-time edge orders two transactions if the first completed before the second started. The stores promise strict
