@@ -217,7 +217,7 @@ mod tests {
     #[test]
     fn a_restarted_child_appends_to_its_log() {
         let folder = tempfile::tempdir().unwrap();
-        // `cat` waits for the end of its input.
+        // `cat` blocks until EOF on its standard input.
         let mut child = shell(folder.path(), "echo started${LIFE}; cat");
         let options = StartOptions {
             wrapper: ["/usr/bin/env", "LIFE=2"].map(str::to_owned).to_vec(),

@@ -72,7 +72,7 @@ impl<P: Product> Server<P> {
     /// Creates the server's folder, which must not exist.
     pub(crate) fn in_new_folder(folder: &Path, product: P) -> Result<Self, ServerError> {
         let ports = PortBlock::claim()?;
-        // From here on the folder belongs to the server, and is deleted with it.
+        // Once created, the folder belongs to the server and is deleted with it.
         system("create the server's folder", fs::create_dir(folder))?;
         Ok(Self {
             product,
