@@ -25,7 +25,7 @@ x-node: &node
     start_interval: 1s
 
 services:
-  # Makes the certificates at the first start. Each node sees its own only, and the authority's key stays in the volume.
+  # Makes the certificates at the first start. Each node mounts only its own certificate, and the authority's key stays in the volume.
   certificates:
     <<: *confined
     image: unanimo:0.1.0

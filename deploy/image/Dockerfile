@@ -20,7 +20,7 @@ RUN groupadd --gid 10001 unanimo \
 COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
 COPY --from=build /programs/ /usr/local/bin/
 COPY deploy/image/probe /usr/local/bin/
-# A numeric id, because Kubernetes cannot tell from a name that the user is not root.
+# A numeric id, because Kubernetes cannot verify from a name that the user is not root.
 USER 10001:10001
 EXPOSE 7101 9101
 HEALTHCHECK --interval=10s --timeout=5s --start-period=30s CMD ["probe", "livez"]

@@ -1,4 +1,4 @@
-# Gives each node a name: unanimo-1.unanimo:7101.
+# Gives each node a DNS name: unanimo-1.unanimo:7101.
 apiVersion: v1
 kind: Service
 metadata:
@@ -7,7 +7,7 @@ metadata:
     app.kubernetes.io/name: unanimo
 spec:
   clusterIP: None
-  # Nodes have to find each other before they are ready.
+  # Nodes have to resolve each other's names before they are ready.
   publishNotReadyAddresses: true
   selector:
     app.kubernetes.io/name: unanimo

@@ -110,7 +110,7 @@ spec:
         - name: configuration
           configMap:
             name: unanimo
-        # Each pod finds its certificate by its name. Every pod has all three, because they share a template.
+        # Each pod selects its certificate by pod name. Every pod mounts all three, because they share a template.
         - name: certificate-1
           secret: {secretName: unanimo-1, defaultMode: 0440}
         - name: certificate-2

@@ -2,7 +2,7 @@
 rule_files: [alerts.yml]
 evaluation_interval: 15s
 tests:
-  # One Prometheus watches two clusters, and all nodes of one disappear. Its alert lasts until a node is back, for a week at most.
+  # One Prometheus watches two clusters, and all nodes of one disappear. The alert fires until a node returns, for a week at most.
   - interval: 15s
     input_series:
       - {series: 'unanimo_coordinator_is_leader{cluster="gone"}', values: 1x40 stale}
@@ -18,7 +18,7 @@ tests:
               action: >-
                 Start the nodes that are down. If a majority is lost for good, see "Lost majority" in docs/operations/runbook.md.
                 If the cluster was removed or relabelled on purpose, silence this alert for a week.
-  # After an outage or a restore the watermark lags far behind for a long time, although cluster time moves.
+  # After an outage or a restore the watermark lags far behind for a long time, although cluster time advances.
   - interval: 1m
     input_series:
       - {series: 'unanimo_coordinator_retention_seconds{cluster="restored"}', values: 86400x60}
@@ -33,7 +33,7 @@ tests:
             exp_annotations:
               summary: Cluster time stands still, so nothing is forgotten and the disks fill.
               action: Compare the clocks of the nodes.
-  # A relay and a consumer do not reach their broker.
+  # A relay and a consumer cannot reach their broker.
   - interval: 1m
     input_series:
       - {series: 'unanimo_relay_unavailable_topics{instance="relay"}', values: 3x60}
@@ -133,7 +133,7 @@ tests:
               action: >-
                 Its log names a caller. Find out who opens so many connections, or raise the limit of file descriptors
                 (`LimitNOFILE=` of systemd).
-  # Refusals and slow writes for a minute in one cluster, and without end in another. Their nodes have the same name.
+  # Refusals and slow writes for a minute in one cluster, and continuously in another. Their nodes have the same name.
   - interval: 15s
     input_series:
       - series: 'unanimo_coordinator_refusals_total{cluster="burst", instance="a", call="submit", reason="OVERLOADED"}'
@@ -161,7 +161,7 @@ tests:
             exp_annotations:
               summary: Forced writes of a take up to 497ms.
               action: Transactions wait for the disks of a majority. Others may use this one, or it is failing.
-  # Databases fail under participants, relays and consumers: once, or without end.
+  # The databases of participants, relays and consumers fail, either once or continuously.
   - interval: 1m
     input_series:
       - {series: 'unanimo_postgres_failed_sweeps_total{participant="once"}', values: 0x7 1x5}

@@ -1,5 +1,5 @@
 # Alert rules for Prometheus: name this file in `rule_files`, and scrape the metrics port of every node and service.
-# Each alert says what to do; `severity: page` cannot wait until the morning. If one Prometheus watches several clusters, give their
+# Each alert includes its remedy; `severity: page` needs an immediate response. If one Prometheus watches several clusters, give their
 # targets the label `cluster`. If you use only messages, and run no coordinators, delete UnanimoNoLeader.
 groups:
   - name: unanimo
@@ -11,7 +11,7 @@ groups:
           summary: The leader has not heard from node {{ $labels.node }} for {{ $value | humanizeDuration }}.
           action: Start it, or replace it before another loss takes the majority (docs/operations/nodes.md).
       - alert: UnanimoNoLeader
-        # The last part fires if one of several clusters is down as a whole, or if Prometheus does not reach it.
+        # The last clause fires if one of several clusters is completely down, or if Prometheus cannot reach it.
         expr: >-
           sum by (cluster) (unanimo_coordinator_is_leader) < 1 or absent(unanimo_coordinator_is_leader) or
           count by (cluster) (last_over_time(unanimo_coordinator_is_leader[1w])) unless
@@ -142,7 +142,7 @@ groups:
           summary: "Keys that wait behind a message that the broker has refused for good: {{ $value }}."
           action: "`unanimo messages list` names them: see \"Operating\" in messages/README.md."
       - alert: UnanimoNoRelay
-        # The relays of an outbox need a `job` of their own. The last part fires if all of them are gone.
+        # The relays of an outbox need a `job` of their own. The last clause fires if none of them reports metrics.
         expr: >-
           sum by (cluster, job) (unanimo_relay_active) < 1 or
           count by (cluster, job) (last_over_time(unanimo_relay_active[1w])) unless
@@ -169,7 +169,7 @@ groups:
           summary: Messages wait at {{ $labels.instance }}, because the broker is unavailable or a queue is full.
           action: Its log has the reason.
       - alert: UnanimoConsumerStalled
-        # `for` exceeds a handler's attempts, because a message counts until it is settled.
+        # `for` exceeds the duration of a handler's attempts, because a message counts as stalled until it is settled.
         expr: unanimo_consumer_stalled_messages > 0
         for: 3m
         labels: {severity: page}

@@ -20,7 +20,7 @@ def sh(command):
 
 
 def prepare():
-    """Makes the folder for containers, and their network, which reaches nothing else."""
+    """Makes the folder for containers, and their isolated network."""
     sh(f"mount -t tmpfs -o mode=755 containers {WORK}")
     sh("ip link add lan type bridge && ip address add 10.77.0.1/24 dev lan && ip link set lan up")
 

@@ -36,7 +36,7 @@ def check(*words):
 def is_formed(container, words, size=len(NODES)):
     """Whether this status command reports `size` nodes and a leader."""
     code, output = container.run(words)
-    # Exit code 3 means that something needs attention, such as this machine's disk.
+    # Exit code 3 reports a condition that needs attention, such as the state of this machine's disk.
     return code in (0, 3) and f" {size} of {size} node" in output
 
 
@@ -192,7 +192,7 @@ def answers(url):
 
 
 def debian(programs):
-    # Compression would take longer than the rest.
+    # Compression would take longer than all other steps.
     check(DEPLOY / "debian/build", programs, WORK, "-Znone")
     (package,) = WORK.glob("*.deb")
     installed = systemd.system()
@@ -201,7 +201,7 @@ def debian(programs):
     made = check("chroot", installed.root, "stat", "--format=%U %G %a", "/var/lib/unanimo")
     assert made == "unanimo unanimo 700\n", made
     warnings = check("chroot", installed.root, "systemd-analyze", "verify", "--man=no", "unanimo.service")
-    # systemd-analyze reports an unknown key, and succeeds.
+    # systemd-analyze exits with 0 even if it reports an unknown key.
     assert "unanimo" not in warnings, warnings
     hosts = {node: Host(f"node-{node}.internal") for node in NODES}
     certificates = make_certificates(programs)

@@ -47,7 +47,7 @@ class Pods:
         return Container(layers, host, self.hosts.values(), user, environment, read_only)
 
     def readiness(self, name):
-        """The URL that tells whether a pod is ready."""
+        """The URL of a pod's readiness probe."""
         probe = self.main["readinessProbe"]["httpGet"]
         (port,) = [port["containerPort"] for port in self.main["ports"] if port["name"] == probe["port"]]
         return f"http://{self.hosts[name].address}:{port}{probe['path']}"
