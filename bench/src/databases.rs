@@ -12,7 +12,7 @@ pub(crate) const IN_FLIGHT: usize = 1024;
 /// Where the banks keep their accounts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum Storage {
-    /// In a journal and a table of their own.
+    /// In each bank's own journal and table.
     #[default]
     Journal,
     /// In PostgreSQL, a server for each bank.
@@ -22,7 +22,7 @@ pub enum Storage {
     MariaDb,
 }
 
-/// How a bank uses its database server. `None` selects the default.
+/// The settings of a bank's database adapter. `None` selects the default.
 #[derive(Args, Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct AdapterSettings {
     /// With a database: maximum connections of each bank for operations.
@@ -38,7 +38,7 @@ pub struct AdapterSettings {
 
 /// The connection string of a bank's server.
 #[derive(Clone, Debug)]
-#[allow(missing_docs, reason = "the variants are the servers")]
+#[allow(missing_docs, reason = "each variant names its database product")]
 pub enum DatabaseUrl {
     Postgres(String),
     MariaDb(String),

@@ -30,7 +30,7 @@ pub struct Comparison {
     pub folder: PathBuf,
     /// Where the banks keep their accounts.
     pub storage: Storage,
-    /// How each bank uses its database.
+    /// The settings of each bank's database adapter.
     pub adapter: AdapterSettings,
     /// The point that both builds measure.
     pub one: SinglePoint,
@@ -97,7 +97,7 @@ pub enum CompareError {
         program: PathBuf,
         /// The exit code, or the signal that ended it.
         status: std::process::ExitStatus,
-        /// What it wrote to standard error, which may explain the failure.
+        /// The program's standard error, which may explain the failure.
         stderr: String,
     },
     /// The output is not a `bench` report.

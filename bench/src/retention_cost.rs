@@ -1,4 +1,4 @@
-//! Measures what a large number of retained decisions costs in memory, throughput and restart time.
+//! Measures the cost of many retained decisions in memory, throughput and restart time.
 
 use std::fmt;
 use std::time::Duration;

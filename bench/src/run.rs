@@ -155,7 +155,7 @@ pub async fn run(
         progress("1 in flight, with the hardware floor");
         alone.extend(single_transaction::measure(settings, plan.turns).await?);
         if plan.members {
-            progress("16 in flight, 2 and 10 members in turns");
+            progress("16 in flight, alternating between 2 and 10 members");
             members.extend(measure_members(settings, plan.turns).await?);
         }
         for point in points {
@@ -176,12 +176,12 @@ pub async fn run(
     }
     let mut tls = None;
     if plan.tls {
-        progress("1 and 256 in flight, with TLS and in plain text in turns");
+        progress("1 and 256 in flight, alternating between TLS and plain text");
         tls = Some(tls_cost::measure(settings, plan.turns).await?);
     }
     let mut kills = None;
     if plan.kills > 0 {
-        progress("the leader is killed");
+        progress("killing the leader under load");
         kills = Some(leader_kill::measure(settings, plan.kills).await?);
     }
     let processors = CpuTime::now().zip(begun);

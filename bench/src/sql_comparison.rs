@@ -50,7 +50,7 @@ pub struct SqlSummary {
 
 /// The ratios of [`SqlSummary`] with their spread.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
-#[allow(missing_docs, reason = "the summary has the same names")]
+#[allow(missing_docs, reason = "`SqlSummary` documents these fields")]
 pub struct SqlRatios {
     pub ratio_prepared_16: Ratio,
     pub ratio_prepared_64: Ratio,

@@ -1,4 +1,4 @@
-//! The program as a user runs it, for a very short time.
+//! End-to-end tests: very short runs of the `bench` command.
 
 #![allow(clippy::unwrap_used)]
 

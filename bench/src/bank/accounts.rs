@@ -12,7 +12,7 @@ use super::{BankError, Change};
 /// Balances and holds of one bank's accounts. Holds are restored at recovery from the participant's journal, balances from the books (the
 /// bank's persistent table).
 ///
-/// A debit may spend neither money that is held for other transactions, nor credits that are not yet on disk, which a crash would undo.
+/// A debit must not spend money that other transactions hold. Nor may it spend unsynced credits, because a crash would undo them.
 pub(super) struct Accounts {
     books: Books,
     accounts: HashMap<u32, Account>,
@@ -158,7 +158,7 @@ impl Accounts {
     /// Applies a prepared change unless it was applied before, and releases its holds.
     pub(super) fn commit(&mut self, transaction: TransactionId, change: Change) -> Result<(), BankError> {
         let is_held = self.promises.remove(&transaction).is_some();
-        // Skips the lookup for a change that still had holds, because applying a change releases them.
+        // A change that still had holds is new, because applying a change releases its holds. That saves the lookup.
         let is_new = is_held || !self.has(transaction)?;
         let account = account(&mut self.accounts, &self.books, change.account)?
             .ok_or_else(|| missing_account(change))?;

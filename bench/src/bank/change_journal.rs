@@ -39,7 +39,7 @@ pub(super) struct ChangeJournal {
     written: Arc<DurableRecords>,
 }
 
-/// Callbacks of durable records. One task runs them in batches: on the journal's thread, each callback would wake another thread.
+/// Callbacks of durable records. One task runs them in batches, because each would wake another thread if the journal's thread ran it.
 #[derive(Default)]
 struct DurableRecords {
     pending: Mutex<Vec<(Callback, Result<(), JournalFailure>)>>,

@@ -56,7 +56,7 @@ enum BankError {
     Journal(#[from] AppendError),
     #[error("the journal writer has stopped")]
     WriterLost,
-    /// The table or the journal contains something that no bank writes, or a prepared change cannot be applied.
+    /// The table or the journal contains malformed data, or a prepared change cannot be applied.
     #[error("the accounts are damaged: {what}")]
     Damaged { what: String },
 }

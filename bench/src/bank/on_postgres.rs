@@ -123,7 +123,7 @@ impl PlainConnection for PlainPostgres {
 
 async fn client(url: &str) -> Result<Client, Error> {
     let (client, connection) = connect(url, NoTls).await?;
-    // The client reports errors of the connection. The task ends when the client is dropped.
+    // The task's result is ignored, because connection errors also reach the client. The task ends when the client is dropped.
     tokio::spawn(connection);
     Ok(client)
 }

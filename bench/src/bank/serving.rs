@@ -27,19 +27,19 @@ use crate::wire::probe_server::ProbeServer;
 pub struct BankConfig {
     /// The bank's participant id.
     pub name: ParticipantId,
-    /// The cluster it belongs to.
+    /// The bank's cluster.
     pub cluster: ClusterId,
     /// Listen address, which is also the advertised one, as `host:port`.
     pub listen: String,
     /// Every coordinator node as `host:port`.
     pub coordinators: Vec<String>,
-    /// Its data folder, which has to be new.
+    /// The bank's data folder, which has to be new.
     pub data: PathBuf,
-    /// The folder with its certificate. None for plaintext.
+    /// The folder with the bank's certificate. None for plaintext.
     pub certificates: Option<PathBuf>,
     /// The database server that holds the bank's accounts; `None` if they are in the data folder.
     pub database: Option<DatabaseUrl>,
-    /// How it uses its database.
+    /// The settings of the bank's database adapter.
     pub adapter: AdapterSettings,
 }
 
@@ -151,7 +151,7 @@ fn open_bank(config: &BankConfig, syncs: &Syncs) -> Result<Bank, ServingError> {
     let (accounts, _) = WriteBackTable::new(Arc::new(PackedTable::new(sled)));
     let accounts: Arc<dyn Table> = Arc::new(accounts);
     let (checkpointer, writer) = Checkpointer::new(Arc::clone(&accounts));
-    // The thread ends with the last handle on the checkpointer.
+    // The thread exits when the last handle to the checkpointer is dropped.
     drop(writer.spawn().map_err(|source| config.data_error(source))?);
     let changes = RealDisk::open(config.data.join("changes")).map_err(|source| config.data_error(source))?;
     let (bank, writer) = Bank::open(syncs.count_disk(Arc::new(changes)), accounts, checkpointer)?;
@@ -173,7 +173,7 @@ async fn serve_with(
         .add_service(JoinLayer::new(&participant).layer(BankServer::new(bank)))
         .add_service(ProbeServer::new(Probe::new(syncs)))
         .serve_with_incoming(incoming);
-    // The process ends when either completes, so dropping the other loses nothing.
+    // The process ends when either future completes, so dropping the other loses nothing.
     tokio::select! {
         served = server => Ok(served?),
         reason = participant.stopped() => Err(ServingError::Stopped(reason)),

@@ -22,7 +22,7 @@ pub enum CoordinatorError {
     Listen {
         /// The listen address, as configured.
         address: String,
-        /// Why the operating system refused to listen there.
+        /// The error of `bind`.
         source: std::io::Error,
     },
     /// The node failed.
@@ -48,7 +48,7 @@ pub async fn serve(config: &Path, probe: &str) -> Result<(), CoordinatorError> {
         .add_service(ProbeServer::new(Probe::new(syncs)))
         .serve_with_incoming(probe.incoming());
     let incoming = listener.incoming_with(parts.credentials.clone());
-    // The process ends with whichever completes first.
+    // The process ends when the node or the probe's server stops.
     tokio::select! {
         ran = run_with(config, parts, incoming, std::future::pending()) => Ok(ran?),
         served = probe => Ok(served?),

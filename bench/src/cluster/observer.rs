@@ -47,7 +47,7 @@ pub(crate) enum ObserverError {
     Usage(#[from] UsageError),
     #[error("timed out after {WAIT_TIMEOUT:?} waiting until {what}")]
     TimedOut {
-        /// What was awaited, worded to follow "waiting until".
+        /// The awaited condition, worded to follow "waiting until".
         what: &'static str,
     },
 }

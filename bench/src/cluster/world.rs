@@ -32,7 +32,7 @@ pub struct ClusterSettings {
     pub folder: PathBuf,
     /// Where the banks keep their accounts.
     pub storage: Storage,
-    /// How each bank uses its database.
+    /// The settings of each bank's database adapter.
     pub adapter: AdapterSettings,
     /// Whether all connections use TLS, not plain text.
     pub tls: bool,
@@ -125,7 +125,7 @@ pub(crate) struct World {
 pub(crate) enum WorldError {
     #[error("cannot create a folder in {}: {source}", parent.display())]
     Folder {
-        /// Where the data folder was to be created.
+        /// The parent of the data folder.
         parent: PathBuf,
         source: io::Error,
     },

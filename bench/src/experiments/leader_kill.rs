@@ -46,7 +46,7 @@ pub struct Kill {
 }
 
 impl LeaderKills {
-    /// By how much a kill's highest latency exceeded its election time, for the worst kill.
+    /// The highest latency minus the election time, for the kill where that difference is largest.
     pub fn longest_beyond_election_ms(&self) -> Option<f64> {
         let beyond = self
             .kills

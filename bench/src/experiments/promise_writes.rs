@@ -1,4 +1,4 @@
-//! Counts the forced writes of a database server for each promise (Yes vote) of a bank, on a server that nothing else uses.
+//! Counts the forced writes of a database server for each promise (Yes vote) of a bank, on an otherwise idle server.
 
 use std::time::Duration;
 
@@ -37,7 +37,7 @@ pub(crate) async fn count_promise_writes(settings: &ClusterSettings) -> Result<f
 
 async fn count_on_postgres(url: &str) -> Result<i64, BoxError> {
     let (client, connection) = connect(url, NoTls).await?;
-    // The client reports errors of the connection. The task ends when the client is dropped.
+    // The task's result is ignored, because connection errors also reach the client. The task ends when the client is dropped.
     tokio::spawn(connection);
     let mut options = ParticipantOptions::without_folder(
         CLUSTER.parse()?,

@@ -27,7 +27,7 @@ pub enum PaymentMode {
     /// One plain call to each bank, in parallel. Each call is durable on its own, but the payment is not atomic.
     Baseline,
     /// One plain call to each bank, whose database prepares the change before it commits it (`PREPARE TRANSACTION`). Nothing
-    /// coordinates the banks. Needs banks in a database.
+    /// coordinates the banks. Requires banks that use a database.
     Prepared,
     /// A one-shot transaction, submitted with all operations.
     Unanimo,
@@ -60,7 +60,7 @@ pub(crate) struct AccountRange {
 pub(crate) enum PaymentResult {
     /// Committed at every bank.
     Committed,
-    /// Without effect at any bank.
+    /// Refused, without effect at any bank.
     Refused,
 }
 

@@ -1,4 +1,4 @@
-//! The disk under the data folder: whether it is persistent, and how much is written to it.
+//! The disk under the data folder: whether it is persistent, and the number of bytes written to it.
 
 use std::fs;
 use std::io;
