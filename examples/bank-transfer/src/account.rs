@@ -21,7 +21,7 @@ impl BankName {
     /// Both banks.
     pub const ALL: [Self; 2] = [Self::North, Self::South];
 
-    /// The prefix of its accounts.
+    /// The prefix of the bank's account names.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::North => "north",
@@ -29,7 +29,7 @@ impl BankName {
         }
     }
 
-    /// Its name as a participant.
+    /// The bank's participant id.
     pub fn participant(self) -> ParticipantId {
         match ParticipantId::new(&format!("bank-{}", self.as_str())) {
             Ok(participant) => participant,

@@ -1,4 +1,4 @@
-//! Money.
+//! Amounts of money in cents: arithmetic, formatting and parsing.
 
 use std::fmt;
 use std::str::FromStr;
@@ -147,8 +147,8 @@ fn whole(text: &str) -> Option<String> {
     are_groups.then(|| groups.concat())
 }
 
-/// Parses exponent notation such as `1.2345E+02`, which spreadsheets show in narrow columns. Refuses a number whose digits stop short of
-/// the cents, because it may be rounded.
+/// Parses exponent notation such as `1.2345E+02`, which spreadsheets show in narrow columns. Refuses a number with fewer digits than the
+/// cents need, because it may be rounded.
 fn scientific(mantissa: &str, exponent: &str) -> Result<Digits, AmountError> {
     let (first, others) = mantissa.split_once(['.', ',']).unwrap_or((mantissa, ""));
     if first.len() != 1 || !is_digits(first) || !(others.is_empty() || is_digits(others)) {

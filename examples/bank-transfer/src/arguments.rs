@@ -156,7 +156,7 @@ pub(crate) struct RunArguments {
 /// Where a bank keeps its accounts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Storage {
-    /// In files of its own.
+    /// In the bank's own files.
     Embedded,
     /// In a PostgreSQL server.
     Postgres,

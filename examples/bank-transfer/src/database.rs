@@ -1,4 +1,4 @@
-//! A bank's private database server, and what the audit reads there.
+//! A bank's private database server, and the audit's queries of its tables.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -74,7 +74,7 @@ pub enum DatabaseError {
     Damaged {
         /// The bank whose accounts the database holds.
         bank: BankName,
-        /// What is wrong.
+        /// Describes the malformed row.
         what: String,
     },
 }

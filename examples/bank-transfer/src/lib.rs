@@ -9,7 +9,7 @@
 //! accounts, with holds for transfers and locks for audits. [`bank_process`] serves it together with the participant library.
 //! [`load`] is the application's part: it submits a transaction and gets a definite outcome.
 //!
-//! # How a run goes
+//! # The steps of a run
 //!
 //! [`run`](run()) shows the sequence. [`input`] and [`generate`](mod@generate) provide transfers, [`cluster`] runs the processes,
 //! [`faults`] kills them on a [`schedule`] or [`tls_change`] changes their TLS setup, [`observer`] polls their status, [`load`] submits

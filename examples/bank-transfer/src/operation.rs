@@ -14,14 +14,14 @@ pub enum Operation {
     Debit {
         /// The debited account.
         account: AccountId,
-        /// How much the account loses.
+        /// The debited amount.
         amount: Cents,
     },
     /// Credits an account here; the other bank has the debit.
     Credit {
         /// The credited account.
         account: AccountId,
-        /// How much the account gains.
+        /// The credited amount.
         amount: Cents,
     },
     /// Moves money between two accounts of this bank.
@@ -30,7 +30,7 @@ pub enum Operation {
         from: AccountId,
         /// The credited account.
         to: AccountId,
-        /// How much moves from `from` to `to`.
+        /// The transferred amount.
         amount: Cents,
     },
 }

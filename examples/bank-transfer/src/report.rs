@@ -33,7 +33,7 @@ pub struct Report {
     pub aborted: u64,
     /// Aborted transfers by reason.
     pub aborted_by_reason: BTreeMap<String, u64>,
-    /// Transfers that were aborted as `busy`, by what blocked them.
+    /// Transfers that were aborted as `busy`, by cause.
     pub busy_by_obstacle: BTreeMap<String, u64>,
     /// Transfers refused before they were started.
     pub refused: u64,
@@ -182,7 +182,7 @@ fn rounded(number: f64) -> f64 {
     (number * 1000.0).round() / 1000.0
 }
 
-/// Counts aborted transfers, grouped by what `name` returns for their reason. Skips a transfer if `name` returns `None`.
+/// Counts aborted transfers, grouped by the label that `name` gives their reason. Skips a transfer if `name` returns `None`.
 fn count_aborted(
     submitted: &[SubmittedTransfer],
     name: fn(&AbortReason) -> Option<String>,
@@ -198,7 +198,7 @@ fn count_aborted(
     counts
 }
 
-/// What blocked a transfer that was aborted as `busy`. A retry may commit the transfer.
+/// The cause of a `busy` abort. A retry may commit the transfer.
 fn obstacle(reason: &AbortReason) -> Option<String> {
     match reason {
         AbortReason::VotedNo { reason, .. } => Some(reason.strip_prefix(BUSY)?.trim().to_owned()),

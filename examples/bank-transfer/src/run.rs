@@ -70,7 +70,7 @@ pub struct Options {
 #[derive(Debug, Error)]
 #[error("{problem}\n{logs}")]
 pub struct RunError {
-    /// What stopped the run.
+    /// The cause of the failure.
     #[source]
     pub problem: Problem,
     /// The last log lines of every process.
@@ -113,7 +113,7 @@ pub enum Problem {
     /// An alert fires, or the alerts cannot be watched.
     #[error("{0}")]
     Alerts(String),
-    /// A command did not do what the manual says.
+    /// A command did not behave as the manual describes.
     #[error("{0}")]
     Runbook(String),
 }

@@ -29,7 +29,7 @@ use unanimo_proto::transport::{Clock as _, SystemClock};
 const GRACE_PERIOD: Duration = Duration::from_millis(25);
 /// How far in the future an audit's cut may be: all later transfers wait for the audit.
 const MAX_CUT_AHEAD: Duration = Duration::from_secs(1);
-/// Maximum number of concurrent audits. One is usual; each blocks transfers, so more are a mistake or an attack.
+/// Maximum number of concurrent audits. One is usual. Each audit blocks transfers, so many audits indicate a mistake or an attack.
 const MAX_AUDITS: usize = 8;
 
 /// The active audits at one bank.

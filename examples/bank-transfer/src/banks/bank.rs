@@ -25,7 +25,7 @@ const AUDIT_MAX_WAIT: Duration = Duration::from_secs(5);
 /// decision usually takes milliseconds, unless a bank or the leader has failed.
 pub(crate) const TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// One bank. A clone is another handle.
+/// One bank. Clones share their state.
 ///
 /// A commit writes the balances and the ledger entry in one batch: a duplicate commit finds the entry and changes nothing, and a
 /// crash leaves both or neither.

@@ -21,13 +21,13 @@ pub enum BankError {
         "the accounts and the participant's journal do not match: {what}; restore both from the same copy"
     )]
     Mismatch {
-        /// What does not match.
+        /// Describes the mismatch.
         what: String,
     },
     /// The call is invalid; nothing was changed.
     #[error("{what}")]
     Refused {
-        /// What is invalid about the call.
+        /// The reason for the refusal.
         what: String,
     },
 }

@@ -82,8 +82,8 @@ impl BankFiles {
         })
     }
 
-    /// The branches that this bank promised before it refused them, and before any bank received their decision. Later promises are left
-    /// out, because one process of a bank may promise a branch after another process of that bank has refused it.
+    /// The branches that this bank promised before any No vote of its own, and before any bank received their decision. Later promises are
+    /// left out, because one process of a bank may promise a branch after another process of that bank has refused it.
     pub(crate) fn before_decisions<'a>(
         &self,
         banks: impl Iterator<Item = &'a Self> + Clone,

@@ -24,13 +24,13 @@ use crate::{Bank, BankName, BankService, DecisionLog};
 pub struct BankConfig {
     /// The bank's name.
     pub name: BankName,
-    /// The cluster it belongs to.
+    /// The bank's cluster.
     pub cluster: unanimo_core::ClusterId,
     /// Listen address, which is also the advertised one, as `host:port`.
     pub listen: String,
     /// Every coordinator node as `host:port`.
     pub coordinators: Vec<String>,
-    /// The folder with its certificate. None for plain text.
+    /// The folder with the bank's certificate. None for plain text.
     pub certificates: Option<PathBuf>,
     /// The folder for the state that survives a restart.
     pub data: PathBuf,
@@ -50,7 +50,7 @@ pub enum BankProcessError {
     Listen {
         /// The listen address, as configured.
         address: String,
-        /// Why the operating system refused to listen there.
+        /// The error of `bind`.
         source: std::io::Error,
     },
     /// The data folder cannot be created, or a thread cannot be started.
@@ -67,14 +67,14 @@ pub enum BankProcessError {
     /// The accounts cannot be opened.
     #[error("cannot open the accounts: {0}")]
     Accounts(#[from] TableError),
-    /// The accounts are damaged, and nothing can rebuild them.
+    /// The accounts are damaged, and cannot be rebuilt.
     #[error(
         "the accounts were damaged; the damaged files were moved to {}. The cluster refuses older copies of the data folder; \
          docs/operations/runbook.md, \"Lost or old participant data\", says what can be done",
         set_aside.display()
     )]
     Damaged {
-        /// Where the damaged accounts are.
+        /// The folder with the damaged accounts.
         set_aside: PathBuf,
     },
     /// The database server cannot be used.
@@ -102,7 +102,7 @@ pub async fn run(
     config: BankConfig,
     shutdown: impl Future<Output = ()> + Send,
 ) -> Result<(), BankProcessError> {
-    // Bound first: a second bank at the same address fails here, before it touches any file.
+    // Binds the listener first, so that a second bank at the same address fails before it touches any file.
     let listener = TcpListener::bind(&config.listen)
         .await
         .map_err(|source| BankProcessError::Listen {

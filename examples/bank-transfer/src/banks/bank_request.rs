@@ -12,8 +12,8 @@ use crate::{AccountId, Cents, Operation, wire};
 pub enum BankRequest {
     /// Moves money.
     Move(Operation),
-    /// Checks that a balance suffices. The branch is read-only: it holds nothing after its vote, so the balance may have
-    /// changed by the decision.
+    /// Checks that a balance suffices. The branch is read-only: it holds nothing after its vote, so the balance may change before the
+    /// decision.
     Check {
         /// The account to check.
         account: AccountId,
@@ -56,7 +56,7 @@ impl BankRequest {
         encode(kind)
     }
 
-    /// Decodes what [`encode`](Self::encode) returns.
+    /// Decodes the output of [`encode`](Self::encode).
     pub fn decode(bytes: &[u8]) -> Result<Self, MalformedOperation> {
         use wire::operation::Operation as Kind;
         let message = decode(bytes)?;
@@ -84,7 +84,7 @@ impl Redo {
         }
     }
 
-    /// Decodes what [`encode`](Self::encode) returns.
+    /// Decodes the output of [`encode`](Self::encode).
     pub fn decode(bytes: &[u8]) -> Result<Self, MalformedOperation> {
         let message = decode(bytes)?;
         match message.operation {

@@ -21,7 +21,7 @@ pub struct Totals {
     pub ledger_entries: u64,
 }
 
-/// A bank's persistent state. A clone is another handle.
+/// A bank's persistent state. Clones share their state.
 ///
 /// The table holds `a/<account>` with its balance, `t/<transaction>` with the applied operation (the ledger), and
 /// `u/<transaction>` with the sum that an audit has read.

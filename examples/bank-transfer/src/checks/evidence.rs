@@ -36,7 +36,7 @@ pub enum EvidenceError {
     Bank {
         /// The bank that was queried.
         bank: BankName,
-        /// The call's error, or what is malformed in the reply.
+        /// The call's error, or a description of the malformed reply.
         problem: String,
     },
     /// A bank's database cannot be read.
@@ -58,7 +58,7 @@ pub enum EvidenceError {
     Coordinators {
         /// The transaction whose outcome was queried.
         transaction: TransactionId,
-        /// How the call to the coordinators failed.
+        /// The error of the call to the coordinators.
         source: CallError,
     },
 }

@@ -11,9 +11,9 @@ use crate::{AccountId, BankName, Operation};
 /// Identifies a transfer in a violation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TransferReference {
-    /// Its row in the input file.
+    /// The transfer's row in the input file.
     pub row: u64,
-    /// Its key in the input.
+    /// The transfer's key in the input.
     pub key: String,
     /// The transaction that carried the transfer.
     pub transaction: TransactionId,
@@ -66,7 +66,7 @@ pub enum Violation {
         culprit: TransferReference,
         /// The bank that applied the transfer.
         bank: BankName,
-        /// How the transaction ended, as text for the message.
+        /// The transaction's outcome, as text for the message.
         outcome: String,
     },
     /// A bank applied an operation other than the requested one.
@@ -114,13 +114,13 @@ pub enum Violation {
     /// The sum of all balances has increased.
     #[error("money created: {cents} cents more than before")]
     MoneyCreated {
-        /// By how much the sum has grown.
+        /// The increase of the sum.
         cents: u128,
     },
     /// The sum of all balances has decreased.
     #[error("money destroyed: {cents} cents less than before")]
     MoneyDestroyed {
-        /// By how much the sum has shrunk.
+        /// The decrease of the sum.
         cents: u128,
     },
     /// Every member had prepared durably, and the decision was Abort.
@@ -130,7 +130,7 @@ pub enum Violation {
     AbortedFullyPrepared {
         /// The transfer or audit.
         transaction: TransactionId,
-        /// How the transaction ended, as text for the message.
+        /// The transaction's outcome, as text for the message.
         outcome: String,
     },
     /// An audit read a wrong sum.
@@ -140,7 +140,7 @@ pub enum Violation {
         transaction: TransactionId,
         /// The sum that the audit read.
         found: u128,
-        /// The right sum.
+        /// The expected sum.
         expected: u128,
     },
     /// A bank recorded no sum for a committed audit, or recorded a sum for an aborted audit.
@@ -148,7 +148,7 @@ pub enum Violation {
     HalfAudit {
         /// The id of the audit's transaction.
         transaction: TransactionId,
-        /// How the transaction ended, as text for the message.
+        /// The transaction's outcome, as text for the message.
         outcome: String,
         /// The bank that contradicts the outcome.
         bank: BankName,

@@ -12,7 +12,7 @@ use unanimo_coordinator::VERSION_AND_COMMIT;
 
 use crate::workload::progress::Progress;
 
-/// Grace period for alerts that the start of the processes causes.
+/// Grace period for alerts caused by process startup.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 

@@ -162,9 +162,9 @@ pub struct Cluster {
 pub struct Programs {
     /// This version.
     pub this: PathBuf,
-    /// Another version, which coordinators run at every second start.
+    /// Another version, which coordinators run on alternate starts.
     pub other_coordinator: Option<PathBuf>,
-    /// Another version, which banks run at every second start.
+    /// Another version, which banks run on alternate starts.
     pub other_bank: Option<PathBuf>,
 }
 

@@ -98,7 +98,7 @@ impl fmt::Display for Outage {
     }
 }
 
-/// Carries out a schedule.
+/// Injects the faults of a schedule.
 pub struct Faults<'a> {
     cluster: &'a mut Cluster,
     observer: Observer,
@@ -114,7 +114,7 @@ pub struct Faults<'a> {
 }
 
 impl<'a> Faults<'a> {
-    /// Prepares to carry out `schedule` during a load of this extent. The schedule's times count from this call.
+    /// Prepares to inject the faults of `schedule` during a load of this extent. The schedule's times count from this call.
     pub fn new(
         cluster: &'a mut Cluster,
         observer: Observer,

@@ -41,7 +41,7 @@ pub enum TlsChange {
 
 /// A change that was not completed.
 #[derive(Debug, Error)]
-#[allow(missing_docs, reason = "the variants are the causes")]
+#[allow(missing_docs, reason = "each variant names its cause")]
 pub enum TlsChangeError {
     #[error(transparent)]
     Process(#[from] ProcessError),
@@ -201,7 +201,7 @@ impl ChangeUnderLoad<'_> {
         Ok(cluster.wait_until_ready(TIMEOUT, finished).await?)
     }
 
-    /// Waits until these processes refuse a caller that they have accepted before.
+    /// Waits until these processes refuse a previously accepted caller.
     async fn until_refused(
         &mut self,
         connector: &dyn Connector,

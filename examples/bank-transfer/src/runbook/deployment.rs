@@ -171,7 +171,7 @@ impl Deployment {
         Ok(())
     }
 
-    /// Waits until a node has exited on its own, and returns its log.
+    /// Waits until a node has exited without being stopped, and returns its log.
     pub(super) async fn until_ended(&mut self, node: u64) -> Result<String, Problem> {
         let role = Role::Coordinator(node);
         self.processes.wait_for_exit(role, TIMEOUT).await?;

@@ -55,7 +55,7 @@ impl Drill<'_> {
         checked.map_err(Problem::Runbook)
     }
 
-    /// Waits until `unanimo status` finds nothing that needs attention, and then until more transfers have finished. Returns the status.
+    /// Waits until `unanimo status` reports no problem, and then until more transfers have finished. Returns the status.
     pub(super) async fn settle(&mut self) -> Result<Value, Problem> {
         let operator = &self.operator;
         let nodes = self.deployment.addresses();

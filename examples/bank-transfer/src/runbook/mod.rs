@@ -1,9 +1,9 @@
 //! Follows the operators' manual, `docs/operations`, on real processes while transfers run.
 //!
-//! A cluster of an earlier version gets another node, replaces a follower that has lost its disk, and removes its leader. It is
-//! upgraded, downgraded and upgraded again. Then all disks are lost, and the cluster is restored from a backup. Finally two of
-//! three nodes are lost under load. Each step is a command of the manual, whose output is checked. In the end every transfer
-//! has a definite outcome, and the audit covers all of them.
+//! On a cluster of an earlier version, the drill adds a node, replaces a follower that has lost its disk, and removes the leader. The
+//! cluster is upgraded, downgraded and upgraded again. Then all disks are lost, and the cluster is restored from a backup. Finally two of
+//! three nodes are lost under load. Each step is a command of the manual, whose output is checked. In the end every transfer has a definite
+//! outcome, and the audit covers all of them.
 
 mod deployment;
 mod drill;

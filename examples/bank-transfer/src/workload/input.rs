@@ -42,7 +42,7 @@ pub struct Transfer {
     pub from: AccountId,
     /// The credited account, different from `from`.
     pub to: AccountId,
-    /// How much moves from `from` to `to`.
+    /// The transferred amount.
     pub amount: Cents,
     /// Names the transfer in the report; unique in its file.
     pub key: String,

@@ -66,7 +66,7 @@ impl SubmitOutcome {
 pub struct SubmittedTransfer {
     /// The requested transfer.
     pub transfer: Transfer,
-    /// Its transaction id, the same for all retries.
+    /// The transfer's transaction id, the same for all retries.
     pub transaction: TransactionId,
     /// The received outcome.
     pub received: SubmitOutcome,

@@ -169,7 +169,7 @@ fn applied_twice() {
             apply(evidence, operation);
         }
     });
-    // The sum of all balances is right: only the comparison with the ledger shows the violation.
+    // The sum of all balances is correct: only the comparison with the ledger shows the violation.
     assert_found(
         &found,
         &[

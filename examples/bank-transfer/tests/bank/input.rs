@@ -1,4 +1,4 @@
-//! Malformed input is refused with the reason; variants in notation are accepted.
+//! Tests of the CSV reader: malformed input is refused with the reason; variants in notation are accepted.
 
 use std::path::Path;
 

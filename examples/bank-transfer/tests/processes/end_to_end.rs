@@ -1,4 +1,4 @@
-//! The program as users run it: processes, signals, exit codes.
+//! End-to-end tests of the command: processes, signals, exit codes.
 
 use std::fs;
 use std::io::{BufRead as _, BufReader};

@@ -26,7 +26,7 @@ const INVOICE: &str = "invoice 4711";
 async fn bank() -> Bank {
     let table = Arc::new(MemoryTable::new());
     let (checkpointer, writer) = Checkpointer::new(table.clone());
-    // The thread ends with the last handle on the checkpointer.
+    // The thread exits when the last handle to the checkpointer is dropped.
     drop(writer.spawn().unwrap());
     let bank = Bank::new(BankName::North, table, checkpointer);
     let balance = Cents::new(100_000).unwrap();
@@ -163,13 +163,13 @@ async fn a_paid_invoice_is_not_paid_again_after_the_cluster_has_lost_its_data() 
     service.stop().await;
     coordinator.stop().await;
 
-    // As if the volume were not mounted.
+    // Simulates a volume that is not mounted.
     std::fs::rename(&data, folder.path().join("lost")).unwrap();
     let coordinator = Coordinator::start(&address, &data);
     let service = Service::start(&address, &service_data, bank.clone()).await;
     let ended = timeout(TIMEOUT, service.task).await.unwrap().unwrap();
     let Err(ServeError::Stopped(StopReason::Refused { message })) = ended else {
-        panic!("the participant accepts the new cluster: {ended:?}");
+        panic!("the participant did not refuse the new cluster: {ended:?}");
     };
     let (_, rest) = message
         .split_once("accept-participants --identity ")

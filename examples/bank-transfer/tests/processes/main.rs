@@ -1,4 +1,4 @@
-//! The program as users run it, with real processes and databases.
+//! End-to-end tests, with real processes and databases.
 
 // Tests report failures by panicking.
 #![allow(clippy::unwrap_used)]

@@ -31,7 +31,7 @@ const CLEAR_TIMEOUT: Duration = Duration::from_secs(300);
 const SETTLE_TIME: Duration = Duration::from_secs(2);
 /// If a few transfers and a query take longer than this, the machine has stalled, which may cause alerts.
 const STALL_THRESHOLD: Duration = Duration::from_millis(500);
-/// How long no alert may fire in a healthy cluster. Rules about these processes fire after at most five minutes, which
+/// The period for which a healthy cluster must fire no alert. Rules about these processes fire after at most five minutes, which
 /// [`accelerated`] reduces to five seconds.
 const SILENCE: Duration = Duration::from_secs(8);
 
@@ -109,7 +109,7 @@ fn api_get(prometheus: &PrometheusServer, path: &str) -> Option<Value> {
     Some(reply["data"].take())
 }
 
-/// The series that an expression finds.
+/// The series that match an expression.
 fn query(prometheus: &PrometheusServer, expression: &str) -> Option<Vec<Value>> {
     let encoded = expression.bytes().map(|byte| format!("%{byte:02X}"));
     let mut found = api_get(

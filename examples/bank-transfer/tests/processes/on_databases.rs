@@ -1,4 +1,4 @@
-//! Banks in databases, as users run them.
+//! End-to-end tests of banks that keep their accounts in a database.
 
 use std::path::Path;
 

@@ -83,7 +83,7 @@ fn no_vote_times_out_while_banks_are_killed() -> bool {
     let report: Value = serde_json::from_str(&stdout(&output)).unwrap_or_default();
     if !report["aborted_by_reason"]["a vote came too late"].is_null() {
         eprintln!("some votes came too late: {report}");
-        // A stalled disk may delay a bank's restart beyond the voting timeout. That excuses aborts, but no other violation.
+        // A stalled disk may delay a bank's restart beyond the voting timeout. The test then allows aborts, but no other violation.
         assert_eq!(
             (&report["violations"], &report["audits_wrong"]),
             (&report["aborted_fully_prepared"], &Value::from(0)),

@@ -1,5 +1,5 @@
-//! All coordinators are lost under load, and restored from a backup without any of their decisions. The banks' shared journals have to
-//! decide every retried transfer.
+//! All coordinators are lost under load, and restored from a backup that has none of their decisions. The outcome of every retried transfer
+//! then depends on the banks' shared journals.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -49,7 +49,7 @@ async fn transfers_stay_atomic_and_committed_when_the_cluster_is_restored() {
         cluster.kill(node).unwrap();
     }
     drop(load);
-    // One process of each bank remembers its branches, and the other has only the journal.
+    // One process of each bank has its branches in memory, and the other has only the journal.
     for process in BankName::ALL.map(Role::Bank) {
         cluster.kill(process).unwrap();
         cluster.start_process(process).unwrap();
@@ -120,10 +120,10 @@ async fn restore(lost: &Cluster, file: PathBuf, folder: &Path) -> Processes<Role
     processes
 }
 
-/// Transfers that take more than half of a balance, so that a repeated debit fails. Some share their source, and abort.
+/// Transfers that take more than half of a balance, so that a repeated debit fails. Some debit the same account, and abort.
 fn unrepeatable_transfers(client: &Client) -> Transfers {
     let transfer = |(index, generated): (usize, Transfer)| {
-        // Within one bank, no other member can correct a wrong No.
+        // A transfer within one bank has no other member whose vote could override a wrong No.
         let [from, to] = [index, index / 2].map(|bank| ["north", "south"][bank % 2]);
         let transfer = Transfer {
             from: format!("{from}-{:06}", index / 3).parse().unwrap(),

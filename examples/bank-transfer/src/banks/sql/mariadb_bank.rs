@@ -59,7 +59,7 @@ impl MariaDbBank {
                 connected => break connected?,
             }
         };
-        // Only one bank uses group commit, so that the audit can cover both ways to confirm.
+        // Only one bank uses group commit, so that the audit can cover confirms with and without it.
         let confirm_linger = (participant.name == BankName::North.participant()).then_some(CONFIRM_LINGER);
         Ok(Self {
             reservations: server.reservation(Accounts { confirm_linger }),

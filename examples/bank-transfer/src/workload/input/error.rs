@@ -40,7 +40,7 @@ pub enum InputError {
         file: String,
         /// The row that most resembles a header.
         row: u64,
-        /// Its content, shortened.
+        /// That row's content, shortened.
         found: String,
     },
     /// The file has no transfers.
@@ -96,7 +96,7 @@ fn listed(bad: &[BadRow], count: usize) -> String {
 pub struct BadRow {
     /// The row's line number in the file, from 1.
     pub row: u64,
-    /// What is wrong with the row.
+    /// The error in the row.
     pub problem: RowProblem,
 }
 

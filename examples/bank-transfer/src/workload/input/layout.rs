@@ -78,7 +78,7 @@ impl Layout {
 
     /// Splits a row below the header.
     pub(super) fn fields(&self, line: &[u8]) -> Result<ByteRecord, RowProblem> {
-        // An unclosed quote would swallow transfers up to the next quote.
+        // An unclosed quote would make all transfers up to the next quote part of one value.
         let mut others = line.split(|byte| *byte == b'\n').skip(1);
         if has_open_quote(line) || others.any(is_transfer) {
             return Err(RowProblem::OpenQuote);
