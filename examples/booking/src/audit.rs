@@ -29,9 +29,9 @@ pub enum Violation {
     Unwanted(TransactionId),
     /// A ledger has a transaction that no traveller started.
     Unknown(TransactionId),
-    /// Something was sold twice, or a card was charged over its limit.
+    /// A seat or room was sold twice, or a card was charged over its limit.
     Oversold {
-        /// What was sold twice, or the overcharged card.
+        /// The seat or room that was sold twice, or the overcharged card.
         item: String,
     },
     /// The payment differs from the price.

@@ -29,7 +29,7 @@ const NAME_BYTES: usize = 64;
 /// Entries in one page of the ledger.
 const PAGE: usize = 1000;
 
-/// The inventory of one service. A clone is another handle.
+/// The inventory of one service. Clones share their state.
 #[derive(Clone)]
 pub struct Inventory {
     service_kind: ServiceKind,
@@ -52,7 +52,7 @@ pub enum InventoryError {
     /// The table failed. The last change may or may not be on disk.
     #[error(transparent)]
     Table(#[from] TableError),
-    /// The ledger has an entry that this service does not write.
+    /// The ledger has a malformed entry.
     #[error("the ledger of {service_kind} is damaged: {what}")]
     Damaged {
         /// The service that owns the ledger.

@@ -23,9 +23,9 @@ use crate::wire::seats_server::SeatsServer;
 /// Configuration of a service.
 #[derive(Clone, Debug)]
 pub struct ServiceConfig {
-    /// Which service it is.
+    /// The service to run.
     pub service_kind: ServiceKind,
-    /// The cluster it belongs to.
+    /// The service's cluster.
     pub cluster: ClusterId,
     /// Listen address, which is also the advertised one, as `host:port`.
     pub listen: String,
@@ -59,7 +59,7 @@ pub enum ServiceError {
     /// The ledger cannot be opened.
     #[error("cannot open the ledger: {0}")]
     Table(#[from] TableError),
-    /// The ledger is damaged, and nothing can rebuild it.
+    /// The ledger is damaged, and cannot be rebuilt.
     #[error(
         "the ledger was damaged; the damaged files were moved to {}. The cluster refuses older copies of the data folder; \
          docs/operations/runbook.md, \"Lost or old participant data\", says what can be done",
@@ -130,7 +130,7 @@ fn open(service_kind: ServiceKind, data: &Path) -> Result<Inventory, ServiceErro
     }
     let table: Arc<dyn Table> = Arc::new(opened.table);
     let (checkpointer, writer) = Checkpointer::new(Arc::clone(&table));
-    // The thread ends with the last handle on the checkpointer.
+    // The thread exits when the last handle to the checkpointer is dropped.
     drop(writer.spawn().map_err(unusable)?);
     Ok(Inventory::open(service_kind, table, checkpointer)?)
 }

@@ -44,7 +44,7 @@ pub enum RunError {
     /// An address is invalid.
     #[error(transparent)]
     Address(#[from] BadAddress),
-    /// A service does not return its ledger.
+    /// A query of a service's ledger failed.
     #[error("cannot read the ledger of {service_kind}: {source}")]
     LedgerUnreadable {
         /// The service whose call failed.
