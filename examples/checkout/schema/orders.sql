@@ -1,8 +1,8 @@
 begin;
--- Two processes that start together would both try to create the table.
+-- The lock keeps two processes that start together from both creating the table.
 select pg_advisory_xact_lock(1);
 create table if not exists orders (
-    -- The transaction that has placed it.
+    -- The transaction that placed the order.
     id text primary key,
     customer text not null,
     item text not null,

@@ -20,7 +20,7 @@ const MAILS: &str = "create table if not exists mails (customer text not null, c
 /// The settings of an external service.
 #[derive(Debug, clap::Args)]
 pub struct ExternalServiceSettings {
-    /// Its PostgreSQL database.
+    /// The service's PostgreSQL database.
     #[arg(long)]
     database: String,
     /// The address for HTTP.

@@ -31,7 +31,7 @@ pub struct Progress {
     pub cents: i64,
     /// When the order was recorded.
     pub placed: String,
-    /// When the payment provider charged it.
+    /// When the payment provider charged the customer.
     pub paid: Option<String>,
     /// When the mail service accepted the mail.
     pub mailed: Option<String>,

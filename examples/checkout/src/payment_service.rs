@@ -29,10 +29,10 @@ const IN_FLIGHT: usize = 50;
 /// The settings of the service.
 #[derive(Debug, clap::Args)]
 pub struct PaymentServiceSettings {
-    /// Its PostgreSQL database.
+    /// The service's PostgreSQL database.
     #[arg(long)]
     database: String,
-    /// The address at which the coordinators reach it.
+    /// The address at which the coordinators reach this service.
     #[arg(long)]
     listen: String,
     /// The coordinators.

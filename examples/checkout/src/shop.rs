@@ -119,8 +119,8 @@ pub async fn answer(client: &Client, key: &IdempotencyKey, basket: &Basket) -> R
         }
         Ok((_, Decision::Abort(reason))) => (StatusCode::CONFLICT, refusal(reason)).into_response(),
         Err(error) if is_mismatch(&*error) => {
-            // The price is part of the order, and may have changed since an earlier request with this key, which got no answer but may have
-            // succeeded.
+            // An earlier request with this key got no answer, but may have succeeded. The price is part of the order, and may have changed
+            // since then.
             let message = "this key may have placed an order with a different basket or price; ask the shop before using a new key";
             (StatusCode::UNPROCESSABLE_ENTITY, message).into_response()
         }

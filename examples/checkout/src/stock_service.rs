@@ -11,10 +11,10 @@ use unanimo_participant::{Participant, ParticipantOptions};
 /// The settings of the service.
 #[derive(Debug, clap::Args)]
 pub struct StockServiceSettings {
-    /// Its MariaDB database.
+    /// The service's MariaDB database.
     #[arg(long)]
     database: String,
-    /// The address at which the coordinators reach it.
+    /// The address at which the coordinators reach this service.
     #[arg(long)]
     listen: String,
     /// The coordinators.

@@ -67,7 +67,7 @@ impl Deployment {
             mariadb: MariaDbServer::start(&folder.join("mariadb"), &[])?,
             nats: NatsServer::start(&folder.join("nats"), &[])?,
         };
-        // The folder belongs to the caller, who may want to read the logs.
+        // Keeps the folder, because the caller owns it and may need the logs.
         deployment.postgres.keep_folder();
         deployment.mariadb.keep_folder();
         deployment.nats.keep_folder();
@@ -176,7 +176,7 @@ impl Deployment {
         self.wait_until(refused).await
     }
 
-    /// Polls until `poll` succeeds. An error from `poll` describes what is still missing. Fails if a process exits meanwhile.
+    /// Polls until `poll` succeeds. An error from `poll` names the unmet condition. Fails if a process exits meanwhile.
     pub async fn wait_until<T>(
         &mut self,
         poll: impl AsyncFnMut() -> Result<T, String>,

@@ -1,4 +1,4 @@
-//! Customers click, processes are killed, and an audit follows.
+//! One run of the demo: simulates customers, kills processes, and audits the result.
 
 use std::time::Instant;
 

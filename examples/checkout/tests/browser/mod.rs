@@ -1,4 +1,4 @@
-//! The form for an order in a real browser.
+//! Tests the order form in a real browser.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -19,7 +19,7 @@ use crate::until::until;
 const CLICK: &str = "document.querySelector('button').click()";
 const HAS_FORM: &str = "document.readyState === 'complete' && document.querySelector('form') !== null";
 
-/// A shop that records what the page sends.
+/// A fake shop that records the page's requests.
 #[derive(Default)]
 struct Shop {
     /// If true, the shop answers 422, as if its prices had changed since an earlier request. If false, it places each order.

@@ -50,7 +50,7 @@ async fn a_retry_for_a_delisted_item_is_a_mismatch_not_a_bad_request() {
     tokio::spawn(async move { serving.serve(listener, pending()).await });
     until("the registration", || participant.statistics().registered);
 
-    // An order from when the shop sold sofas. Its answer was lost.
+    // An order that was placed before sofas left the price list. Its response was lost.
     let client = Client::connect("shop".parse().unwrap(), [&coordinator]).unwrap();
     let order = json!({ "customer": "ann", "item": "sofa", "quantity": 1, "cents": 99_900 });
     let branches = vec![("orders".parse().unwrap(), Operation::new(order.to_string()))];
