@@ -62,8 +62,8 @@ pub async fn place_until(
         let (id, decision) = client.submit_with_key(&key, branches.clone(), TIMEOUT).await?;
         match decision {
             Decision::Abort(reason) if reason.may_succeed_later() => {
-                // This abort is not the outcome of the order, because an earlier call of this function may have gone on to a further
-                // attempt, which committed.
+                // This abort is not the outcome of the order, because an earlier call of this function may have made a later attempt, which
+                // committed.
                 if Instant::now() >= deadline {
                     return Err(
                         format!("order {} timed out, outcome unknown: {reason}", order.number).into(),

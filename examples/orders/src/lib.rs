@@ -4,7 +4,7 @@
 //! Read in this order:
 //!
 //! 1. [`order_service`]: a service on PostgreSQL, whose operation is one SQL statement.
-//! 2. [`stock_service`]: a service on MariaDB, which reserves what an order needs.
+//! 2. [`stock_service`]: a service on MariaDB, which reserves an order's goods.
 //! 3. [`checkout`]: the application, which places an order at both.
 //!
 //! The SQL files in `migrations` create their tables. [`demo`] is not part of the shop: it starts the database servers and all

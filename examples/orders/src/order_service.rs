@@ -33,7 +33,7 @@ struct Order {
 /// Records an order. PostgreSQL commits the row once the stock service has promised the goods, too.
 async fn record(sql: &mut PgConnection, order: Order) -> Result<Vote, BoxError> {
     if !IS_MIGRATED.load(Ordering::Relaxed) {
-        // `busy:` tells the checkout to retry.
+        // The prefix `busy:` makes the checkout retry.
         return Ok(Vote::no("busy: migrating the database"));
     }
     query("insert into orders (number, customer, item, quantity) values ($1, $2, $3, $4)")

@@ -1,4 +1,4 @@
-//! The shop, on real servers.
+//! End-to-end tests of the shop, on real database servers.
 
 #![allow(clippy::unwrap_used)]
 

@@ -1,10 +1,10 @@
 create table if not exists stock (
     item varchar(40) primary key,
-    -- What can still be ordered.
+    -- The quantity that can still be ordered.
     free int unsigned not null
 ) engine = InnoDB;
 
--- What the warehouse has to send.
+-- Goods that the warehouse has to ship.
 create table if not exists deliveries (
     id bigint unsigned auto_increment primary key,
     order_number bigint not null,

@@ -57,7 +57,7 @@ impl Shop {
             orders,
             stock,
         };
-        // The folder belongs to the caller, who may want to read the logs.
+        // Keeps the folder, because the caller owns it and may need the logs.
         shop.orders.keep_folder();
         shop.stock.keep_folder();
         let services = [Process::OrderService, Process::StockService];
@@ -108,7 +108,7 @@ impl Shop {
         self.wait_until(read).await
     }
 
-    /// Polls until `poll` succeeds. An error from `poll` describes what is still missing. Fails if a process exits meanwhile.
+    /// Polls until `poll` succeeds. An error from `poll` names the unmet condition. Fails if a process exits meanwhile.
     pub async fn wait_until<T>(
         &mut self,
         poll: impl AsyncFnMut() -> Result<T, String>,

@@ -1,4 +1,4 @@
-//! Customers order, services are killed, and an audit follows.
+//! One run of the demo: simulates customers, kills services, and audits the result.
 
 use std::collections::BTreeMap;
 
