@@ -21,8 +21,8 @@ pub struct Connector {
     target: Target,
 }
 
-/// Identifies a session by a named lock that it holds. A connection id would not do, because after a server restart or a failover it may
-/// belong to another session.
+/// Identifies a session by a named lock that it holds. A connection id does not suffice, because after a server restart or a failover it
+/// may belong to another session.
 #[doc(hidden)]
 #[derive(Clone, Copy)]
 pub struct SessionKey(u128);

@@ -35,7 +35,7 @@ pub(crate) fn insert(names: &Names, hold: &HoldId, operation: &[u8], time: Durat
 /// report a changed row even if the expiry stays the same.
 ///
 /// If the hold is new, reads nothing, and locks its key by inserting and deleting a row: a locking read would lock a gap. The row must not
-/// stay, because a `reserve` that commits by itself and then fails would create the hold.
+/// stay, because a `reserve` that runs its own commit and then fails would create the hold.
 pub(crate) fn renew_or_lock(names: &Names, hold: &HoldId, operation: &[u8], time: Duration) -> String {
     format!(
         "{} on duplicate key update expires = greatest(values(expires), expires + interval 1 microsecond); \
@@ -55,7 +55,7 @@ pub(crate) fn lock(names: &Names, hold: &HoldId) -> String {
     )
 }
 
-/// Stores which transaction has promised the hold.
+/// Records the transaction that has promised the hold.
 pub(crate) fn promise(names: &Names, hold: &HoldId, transaction: TransactionId) -> String {
     format!(
         "update {TABLE} set transaction = '{transaction}' where {}",

@@ -69,8 +69,8 @@ pub trait Reservation: Send + Sync + 'static {
     ///
     /// # Errors
     ///
-    /// An error becomes a No vote. After a constraint violation the No is final; after a lock timeout or a deadlock its reason says that a
-    /// retry may succeed.
+    /// An error becomes a No vote. After a constraint violation the No is final; after a lock timeout or a deadlock its reason indicates
+    /// that a retry may succeed.
     fn reserve(
         &self,
         sql: &mut Sql,
@@ -79,8 +79,8 @@ pub trait Reservation: Send + Sync + 'static {
 
     /// Applies the operation's visible effects. Runs at read committed, whatever the server's default, and so takes no gap locks.
     ///
-    /// If the process freezes or is cut off meanwhile, the server keeps the method's row locks for 30 s, or until another process of
-    /// a shared journal fences it.
+    /// If the process freezes or is partitioned from the server meanwhile, the server keeps the method's row locks for 30 s, or until
+    /// another process of a shared journal fences it.
     ///
     /// # Errors
     ///
@@ -104,17 +104,18 @@ pub trait Reservation: Send + Sync + 'static {
         operation: &Self::Operation,
     ) -> impl Future<Output = Result<(), BoxError>> + Send;
 
-    /// Enables group commit: a [`confirm`](Self::confirm) waits this long for others, and up to 16 share an SQL transaction and its forced
-    /// write. 10 ms is a good start. The default, `None`, gives each its own SQL transaction.
+    /// Enables group commit: a [`confirm`](Self::confirm) lingers this long, and up to 16 confirms share an SQL transaction and its forced
+    /// write. 10 ms is a good start. The default, `None`, gives each confirm its own SQL transaction.
     ///
-    /// It suits a quick `confirm` on rows that are rarely contended, and a service that rarely refuses:
+    /// Group commit suits a quick `confirm` on rows that are rarely contended, and a service that rarely refuses:
     ///
-    /// - Effects become visible that much later, also to `reserve`. After a final No, `reserve` runs again behind the waiting confirms of
-    ///   its own process. It can still miss those of other processes.
+    /// - The linger delays the visibility of effects, also to `reserve`. After a final No, `reserve` runs again after the waiting confirms
+    ///   of its own process. It can still miss those of other processes.
     /// - In a batch, `confirm` gets error 1205 instead of waiting for a lock. After any error the batch rolls back, and its confirms run
     ///   again individually. Batching backs off while batches keep failing. A `confirm` must release its `GET_LOCK` after an error, too.
-    /// - A faulty `confirm` affects its whole batch. If it hangs, all wait. If it commits, or succeeds after a rollback or a deadlock, all
-    ///   are set aside, with the exception that [`confirm`](Self::confirm) names, and the process stops batching.
+    /// - A faulty `confirm` affects its whole batch. If it hangs, the batch waits. If it commits, or succeeds after a rollback or a
+    ///   deadlock, all branches of the batch are set aside, with the exception that [`confirm`](Self::confirm) names, and the process stops
+    ///   batching.
     fn confirm_linger(&self) -> Option<Duration> {
         None
     }
@@ -127,7 +128,7 @@ pub struct Reservations<R> {
     decisions: Arc<Decisions>,
 }
 
-/// What the decisions of a process share.
+/// The state that all decisions of a process share.
 struct Decisions {
     statements: DecisionStatements,
     priority: ConfirmPriority,
@@ -169,15 +170,15 @@ impl<R: Reservation> Reservations<R> {
         ReservationJournal::new(&self.database)
     }
 
-    /// Removes what may have caused a final No: waits for the deferred confirms and, if `needs_resources`, releases expired holds. None if
-    /// the reserve is not to be retried.
+    /// Removes the possible causes of a final No: waits for the deferred confirms and, if `needs_resources`, releases expired holds. None
+    /// if the reserve is not to be retried.
     async fn prepare_retry(
         &self,
         refused: RunningReserve,
         reason: &str,
         needs_resources: bool,
     ) -> Option<HoldSearch> {
-        // A reserve that has ended its SQL transaction would repeat its committed changes.
+        // Retrying a reserve that has ended its SQL transaction would repeat its committed changes.
         if reason.starts_with(BUSY) || reason.starts_with(ENDED) {
             return None;
         }

@@ -45,7 +45,8 @@ impl Xa {
     /// Sets the function that executes an operation, which is JSON. Use an enum if there are several kinds of operations.
     ///
     /// The function runs in an SQL transaction. Its changes are committed if it votes Yes and the decision is Commit. An error becomes a No
-    /// vote. After a constraint violation the No is final; after a lock timeout or a deadlock its reason says that a retry may succeed.
+    /// vote. After a constraint violation the No is final; after a lock timeout or a deadlock its reason indicates that a retry may
+    /// succeed.
     ///
     /// **An operation must change each row that its Yes depends on.** A crash of the server releases the locks on rows that were locked
     /// (`FOR UPDATE`) but not changed.

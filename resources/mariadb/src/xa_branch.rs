@@ -94,7 +94,7 @@ impl XaBranches {
         Ok(Preparation::No { reason })
     }
 
-    /// Prepares the branch. After this the server keeps it through any crash.
+    /// Prepares the branch, which then survives any crash.
     pub(crate) async fn promise(&self, transaction: TransactionId) -> Result<Preparation, ResourceError> {
         let Some(session) = self.database.branches().take_open(transaction) else {
             let reason = format!("{BUSY} the branch has no open SQL transaction");
@@ -177,7 +177,7 @@ impl XaBranches {
             self.end_on_other_connection(transaction, "rollback", &branch)
                 .await?;
         }
-        // The server does not flush an `XA ROLLBACK`, so a crash would bring the branch back, with its locks.
+        // The server does not flush an `XA ROLLBACK`, so after a crash the branch would reappear, with its locks.
         self.database.flush().await?;
         self.database.branches().remove(transaction);
         Ok(())

@@ -334,11 +334,12 @@ impl Database {
         self.end_connections(Some(connection)).await
     }
 
-    /// Runs [`end_connections`] on a new connection. If the pools have used up the connection limit, makes room for the caller's retry.
+    /// Runs [`end_connections`] on a new connection. If the pools have used up the connection limit, closes idle connections, so that the
+    /// caller's retry can connect.
     async fn end_connections(&self, only: Option<u32>) -> Result<(), ResourceError> {
         let connection = self.target.connect().await.map_err(|error| {
             if error.is_connection_limit() {
-                // The connections for decisions go last, because other clients could take their slots.
+                // Closes the connections for decisions last, because other clients could take their slots.
                 if !self.operations.has_idle() && !self.holds.has_idle() {
                     self.finishing.clear();
                 }
@@ -413,7 +414,7 @@ impl Database {
         Ok(self.change(table::COUNT_COMMIT, key).await? > 0)
     }
 
-    /// Returns once all earlier commits and rollbacks are durable. Only with a data folder.
+    /// Returns once all earlier commits and rollbacks are durable. Only for a participant with a data folder.
     pub(crate) async fn flush(&self) -> Result<(), ResourceError> {
         self.change(&table::touch(&self.names), Params::Empty)
             .await

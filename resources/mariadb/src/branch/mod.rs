@@ -1,4 +1,4 @@
-//! The branches of a participant in its database: what reservations and XA have in common.
+//! The branches of a participant in its database: the code that reservations and XA share.
 
 pub(crate) mod branches;
 pub(crate) mod closing;

@@ -99,7 +99,7 @@ impl CheckedConnection {
     /// Discards the results that the service has left unread, and returns their error, if any. The driver would otherwise return that error
     /// for the next statement, without sending it. Takes a round trip only if results may be unread.
     pub async fn drain(&mut self) -> Result<(), Error> {
-        // An error that the driver has read ahead looks like one that the service has seen.
+        // An error that the driver has read ahead cannot be distinguished from one that the service has already received.
         let is_drained = self.connection.last_ok_packet().is_some() && !self.has_unread_results();
         // The next statement reports an unusable connection.
         if is_drained || !self.is_usable() {

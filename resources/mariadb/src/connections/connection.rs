@@ -71,7 +71,7 @@ impl ConnectionError {
         let Self::Server(mysql_async::Error::Server(error)) = self else {
             return false;
         };
-        // 1226 also reports the limits per hour, which closing a connection does not help with.
+        // Error 1226 also reports the hourly limits, which closing a connection does not lift.
         matches!(error.code, 1040 | 1203)
             || error.code == 1226 && error.message.contains("max_user_connections")
     }

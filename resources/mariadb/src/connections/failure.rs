@@ -134,8 +134,8 @@ fn classify(cause: &(dyn Error + 'static)) -> Option<ErrorClass> {
             code if EXHAUSTED.contains(&code) => ErrorClass::Busy,
             // A forbidden file has the same code as a read-only server.
             1290 if error.message.contains("--secure-file-priv") => ErrorClass::Refused,
-            // The server is shutting down, has killed the connection, is read-only, or is cut off from its Galera cluster, or the result of
-            // a commit is unknown.
+            // The server is shutting down, has killed the connection, is read-only, or is partitioned from its Galera cluster, or the
+            // result of a commit is unknown.
             1053 | 1927 | 1290 | 1836 | 1047 | 1180 => ErrorClass::Unavailable,
             _ => ErrorClass::Refused,
         });

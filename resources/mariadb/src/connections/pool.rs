@@ -128,7 +128,8 @@ impl Pool {
         self.idle.clear();
     }
 
-    /// Whether only the pool's size keeps it from opening another connection. After a failed login, closing a connection would not help.
+    /// Whether the pool's size limit is the only reason that it cannot open another connection. After a failed login, closing a connection
+    /// would not help.
     pub(crate) fn is_exhausted(&self) -> bool {
         self.permits.available_permits() == 0 && !self.logins.has_failed()
     }

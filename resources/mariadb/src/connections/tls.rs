@@ -33,7 +33,7 @@ pub enum TlsError {
         /// Why none could be loaded from the system.
         reason: String,
     },
-    /// The system's CAs are trusted without a check of the host name, although anyone can get a certificate from them.
+    /// The settings trust the system's CAs without a host name check, although an attacker can get a certificate from them.
     #[error(
         "verify_identity=false would accept any public certificate: remove it from the connection string, or name a CA file in \
          ssl_ca or MariaDbOptions::issuers"

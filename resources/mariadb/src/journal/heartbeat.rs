@@ -26,8 +26,8 @@ pub(super) struct HeartbeatConnection {
 }
 
 impl Journal {
-    /// Sends a heartbeat, fences silent processes, and reads the state that all processes share. Begins a generation if the latest one has
-    /// no live process.
+    /// Sends a heartbeat, fences processes whose heartbeat is overdue, and reads the state that all processes share. Begins a generation if
+    /// the latest one has no live process.
     pub(crate) async fn read_shared_state(
         &self,
         target: &Target,

@@ -67,8 +67,8 @@ pub(super) fn journal(names: &Names) -> String {
 
 /// An expression for the highest position, in a statement on the participant's row.
 ///
-/// The scan passes the newer rows of other participants, unless an administrator has put `participant` first in the index, as the crate's
-/// README describes. A participant without rows skips the scan, which would read the whole table.
+/// The scan also reads the newer rows of other participants, unless an administrator has put `participant` first in the index, as the
+/// crate's README describes. A participant without rows skips the scan, which would read the whole table.
 fn highest_position(names: &Names) -> String {
     let own = of_participant(names);
     format!(
@@ -84,8 +84,8 @@ pub(super) fn create_journal(names: &Names) -> String {
     )
 }
 
-/// Reads the processes, each with the connection that holds its lock, whether that was active recently, and whether it is idle. The lock
-/// alone is not enough: after a power failure of the process's machine, the server may keep the connection open for hours.
+/// Reads the processes, each with the connection that holds its lock, whether that connection was active recently, and whether it is idle.
+/// The lock alone is not enough: after a power failure of the process's machine, the server may keep the connection open for hours.
 pub(super) fn processes(names: &Names) -> String {
     let holder = holder(names, "session");
     format!(
@@ -277,8 +277,8 @@ pub(crate) fn process_of(names: &Names, connection: u32) -> String {
     )
 }
 
-/// Reads the promises that have waited for their decision for at least about this many seconds. Includes those as far in the future,
-/// because the server's clock may have stepped back.
+/// Reads the promises that have waited for their decision for at least about this many seconds. Includes promises whose timestamp is at
+/// least that far in the future, because the server's clock may have stepped back.
 pub(crate) fn select_overdue_promises(names: &Names, seconds: u32) -> String {
     format!(
         // Compares Unix timestamps, because local time repeats an hour when daylight saving time ends.

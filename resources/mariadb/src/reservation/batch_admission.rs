@@ -1,12 +1,13 @@
-//! Decides which confirms try a group commit: only first attempts, and few of them while batches keep failing, as on contended rows.
+//! Admission control for group commit: admits only the first attempt of a confirm, and backs off while batches keep failing, as they do on
+//! contended rows.
 
 use std::collections::HashSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use unanimo_participant::TransactionId;
 
-/// Exponential backoff: the number of confirms that run alone after a failed batch. Each failure moves one step up, and each commit one
-/// step down.
+/// Exponential backoff: the number of confirms that run individually after a failed batch. Each failure moves one step up, and each commit
+/// one step down.
 const BACKOFF: [u32; 6] = [0, 16, 64, 256, 1024, 4096];
 
 #[derive(Default)]
@@ -14,7 +15,7 @@ pub(super) struct BatchAdmission(Mutex<AdmissionState>);
 
 #[derive(Default)]
 struct AdmissionState {
-    /// The unfinished commits. A retry joins no batch, because a confirm that keeps failing would fail each one.
+    /// The unfinished commits. A retry joins no batch, because a confirm that keeps failing would fail each batch.
     attempted: HashSet<TransactionId>,
     /// The index in [`BACKOFF`] for the next failure.
     step: usize,

@@ -1,7 +1,8 @@
-//! Kills the connection of a hold or a decision that times out or is cancelled, as a request handler is when its client gives up.
+//! Kills the connection of a hold or a decision that times out or is cancelled, for example because the client of a request handler has
+//! cancelled its request.
 //!
 //! The server does not notice a closed socket while it waits for a row lock. Abandoned sessions would keep their locks, and exceed the
-//! pool's limit until they fill the server.
+//! pool's limit until they use up the server's connections.
 
 use std::sync::Arc;
 
@@ -39,7 +40,7 @@ impl Drop for KillOnDrop<'_> {
         let (Some(session), Ok(runtime)) = (self.session, Handle::try_current()) else {
             return;
         };
-        // After a panic between statements the server notices the closed socket. A kill would keep the pool's slot from other decisions.
+        // After a panic between statements the server notices the closed socket. A kill would occupy a pool slot that other decisions need.
         if std::thread::panicking() && !session.may_be_running() {
             return;
         }

@@ -104,7 +104,7 @@ impl ConfirmPriority {
     }
 
     /// Ends a refused reserve, and waits for the confirms that it may have overtaken. True if any has ended: the caller then retries,
-    /// because the reserve may depend on it, as a withdrawal does on a deposit.
+    /// because the reserve may depend on that confirm, as a withdrawal depends on a deposit.
     pub(super) async fn wait_for_overtaken(&self, refused: RunningReserve) -> bool {
         drop(refused.running);
         let mut deferred = self.deferred.subscribe();

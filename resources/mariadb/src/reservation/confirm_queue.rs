@@ -10,11 +10,11 @@ use unanimo_participant::TransactionId;
 /// Maximum confirms in a batch. They run in sequence, and keep their row locks until the common commit.
 pub(super) const MAX_BATCH: usize = 16;
 
-/// What a batch has done with one of its confirms.
+/// The outcome of one confirm in a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum BatchOutcome {
     Committed,
-    /// The confirm was left out or rolled back, or the reply to the commit was lost. Only the reservation's row shows which.
+    /// The confirm was left out or rolled back, or the reply to the commit was lost. Only the reservation's row shows the outcome.
     Unknown,
     /// The service has ended the batch's SQL transaction, so the confirm may have taken effect without its mark.
     Ended,
@@ -42,7 +42,7 @@ struct OpenBatch {
     _open: oneshot::Sender<()>,
 }
 
-/// Owns the confirms of a batch, so that its cancellation releases the followers.
+/// The leader of a batch. Owns the batch's confirms, so that cancelling the leader releases the followers.
 struct BatchLeader {
     own: QueuedConfirm,
     followers: mpsc::Receiver<QueuedConfirm>,
@@ -50,7 +50,7 @@ struct BatchLeader {
 }
 
 impl ConfirmQueue {
-    /// Adds a confirm to a batch, and calls `run` if it is the first of several. Cancel-safe.
+    /// Adds a confirm to a batch, and calls `run` if the confirm leads a batch of several. Cancel-safe.
     pub(super) async fn join<F: Future<Output = ()>>(
         &self,
         transaction: TransactionId,

@@ -11,7 +11,7 @@ use crate::connections::deadline::{TIMEOUT, with_timeout};
 use crate::connections::failure::{BoxError, Failure};
 use crate::connections::session::{ROLLBACK, Session, Start};
 
-/// What the decision does with a reservation.
+/// The effect of the decision on a reservation.
 #[derive(Clone, Copy)]
 pub(super) enum End {
     Confirm,
@@ -48,7 +48,7 @@ impl<R: Reservation> Reservations<R> {
         let Some(row) = found else {
             self.database.roll_back(session, ROLLBACK).await?;
             // An earlier attempt may have cancelled the reservation with a commit that is not durable yet. A shared journal needs no flush:
-            // if a server crash brings the reservation back, any process can cancel it again.
+            // if the reservation reappears after a server crash, any process can cancel it again.
             if matches!(end, End::Cancel) && !self.database.names().shares_journal {
                 self.database.flush().await?;
             }

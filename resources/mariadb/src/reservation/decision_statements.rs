@@ -1,7 +1,7 @@
 //! The library's SQL in a decision on reservations, with a data folder and with a shared journal.
 //!
 //! The SQL transaction sets an *intent* in the reservation's row before the service's method runs, and clears it before the commit. So
-//! another SQL transaction sees an intent only if the method has committed by itself.
+//! another SQL transaction sees an intent only if the method has run its own commit.
 
 use std::iter::repeat;
 
@@ -69,7 +69,8 @@ pub(super) struct DecisionStatements {
 pub(super) struct BatchStatements {
     /// Locks and reads each [`LockedRow`] that no other SQL transaction has locked.
     pub(super) lock: String,
-    /// Also disables lock waits, until `confirm` or `roll_back`. Without lock waits `lock` would fail at a locked row, and not skip it.
+    /// Also disables lock waits, until `confirm` or `roll_back`. `lock` must not disable them, because it would then fail at a locked row
+    /// instead of skipping it.
     pub(super) set_intents: String,
     pub(super) clear_intents: String,
     pub(super) confirm: String,
@@ -182,8 +183,8 @@ impl RowStatements {
         }
     }
 
-    /// In a shared journal the intent is `is_committed` in a row that still waits. After the decision the row stays until its id is closed,
-    /// so that late messages are recognised.
+    /// In a shared journal the intent is `is_committed` in a row that is still undecided. After the decision the row stays until its id is
+    /// closed, so that late messages are recognised.
     fn of_promises(filter: &str) -> Self {
         let (table, is_waiting) = (
             "unanimo_promises force index (primary)",

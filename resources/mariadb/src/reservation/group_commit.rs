@@ -1,7 +1,7 @@
 //! Group commit: confirms several reservations in one SQL transaction.
 //!
 //! A batch is optimistic. It waits for no lock, so it adds no deadlock although it locks rows in any order. After a conflict or any other
-//! failure it rolls back, and each of its calls confirms alone, and reports its own error.
+//! failure it rolls back, and each of its calls retries individually, and reports its own error.
 
 use std::collections::HashMap;
 use std::panic::AssertUnwindSafe;
@@ -152,7 +152,7 @@ impl<R: Reservation> Reservations<R> {
                 End::Confirm,
                 &confirm.operation,
             );
-            // The participant would blame a panic on the leader's transaction.
+            // Catches a panic, because the participant would attribute it to the transaction of the batch's leader.
             let applied = AssertUnwindSafe(applied).catch_unwind().await;
             applied.map_err(|_| Failure::Refused("a confirm panicked".to_owned()))??;
         }
@@ -168,7 +168,7 @@ impl<R: Reservation> Reservations<R> {
     }
 }
 
-/// Keeps one call for each locked reservation that has to be confirmed. The other calls continue alone.
+/// Keeps one call for each locked reservation that has to be confirmed. The other calls continue individually.
 fn select_locked(calls: Vec<QueuedConfirm>, rows: Vec<Columns>) -> Vec<LockedConfirm> {
     let rows = rows
         .into_iter()

@@ -455,7 +455,7 @@ impl JournalEntry {
         })
     }
 
-    /// No record is unprepared, because a reservation and its record commit together. A cancelled reservation counts as absent.
+    /// Never reports an unprepared record, because a reservation and its record commit together. A cancelled reservation counts as absent.
     fn into_reading(self) -> JournalReading<(Position, Bytes)> {
         let (record, committed) = match self.promise {
             Some(PromiseState::Waiting { position, record }) => {

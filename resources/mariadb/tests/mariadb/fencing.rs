@@ -1,5 +1,5 @@
-//! Processes that fall silent, and keep their connections. A process is paused while a test neither polls its calls nor sends its
-//! heartbeats.
+//! Fencing of processes that stop sending heartbeats, but keep their connections. A process is paused while a test neither polls its calls
+//! nor sends its heartbeats.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -33,7 +33,7 @@ async fn add_abandoned_session(world: &World) -> Conn {
     connection
 }
 
-/// Sends heartbeats until `work` ends. Cancels none, because that would release the liveness lock.
+/// Sends heartbeats until `work` ends. Never cancels a heartbeat, because that would release the liveness lock.
 async fn with_heartbeats(process: &ReservingProcess, work: impl Future<Output = ()>) {
     let (mut work, mut ticks) = (pin!(timeout(TIMEOUT, work)), interval(Duration::from_millis(100)));
     loop {

@@ -148,7 +148,7 @@ impl Shop {
         outcomes
     }
 
-    /// The numbers of confirms that have taken effect in a batch, and alone.
+    /// The numbers of confirms that have taken effect in a batch, and individually.
     async fn sold(&self) -> (u32, u32) {
         let count = "select count(item = 'batched' or null), count(item = 'alone' or null) from sold";
         self.world.rows(count).await[0]
@@ -350,7 +350,7 @@ async fn a_cancelled_statement_does_not_hide_the_error_of_a_later_confirm() {
         &[&[&cancel], &[NOTIFY, FAIL], &[SELL], &[SELL]],
     )
     .await;
-    // The first batch prepares the statements, which would reveal the lag by itself.
+    // Lets a first batch prepare the statements, because preparing them later would already reveal the lag.
     shop.commit_together([2, 3]).await;
     let _clock = freeze_clock();
     // The clock resumes once the batch has reached its last confirm, because killing its connection needs timers.

@@ -37,7 +37,7 @@ async fn the_transactions_of_a_locked_out_process_commit_at_another() {
     }
     let other = Process::start(&world.url, shop.without_folder("locked_out", 2)).await;
     let buy = || submit(&shop, &[("locked_out", take_lamp())]);
-    // Each goes to either process.
+    // Each transaction may go to either process.
     for submitted in (0..19).map(|_| buy()).collect::<Vec<_>>() {
         let decision = timeout(TIMEOUT, submitted).await.expect("no failover");
         assert_eq!(decision.unwrap().unwrap(), Decision::Commit);

@@ -183,7 +183,7 @@ async fn a_repeated_reservation_does_not_hide_that_its_transaction_is_closed() {
     let below = transaction(2);
     process.journal.close_below(below).await.unwrap();
 
-    // The transaction has taken the last lamp, and no mark shows that.
+    // The transaction has taken the last lamp, and no mark records its commit.
     process.assert_owned_elsewhere(1).await;
     world.run("update stock set free = 1 where item = 'lamp'").await;
     process.hold(1).await;
@@ -556,7 +556,7 @@ async fn a_duplicate_of_a_promised_reservation_does_not_vote_read_only() {
     let error = vote(1).await.unwrap_err().to_string();
     assert!(error.contains("another process"), "{error}");
     assert_eq!(vote(2).await.unwrap(), Preparation::ReadOnly);
-    // Nor does it vote No if only the first process, which may be a later version, can parse the operation.
+    // The second process also does not vote No if only the first process, which may be a later version, can parse the operation.
     let unparsed = second
         .manager
         .prepare(transaction(1), "unknown kind".into())

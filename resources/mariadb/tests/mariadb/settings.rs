@@ -457,7 +457,8 @@ async fn idle_connections_do_not_starve_an_abort_at_the_user_limit() {
     assert_eq!(world.lamps().await, (19, 1));
 }
 
-/// Closing idle connections does not help with the limit per hour. At the limit of open connections, those for decisions go last.
+/// Closing idle connections does not help with the limit per hour. At the limit of open connections, the library closes the connections for
+/// decisions last.
 #[tokio::test]
 async fn a_refused_kill_leaves_the_connection_for_decisions_open() {
     for (name, limit, has_spare) in [

@@ -1,4 +1,4 @@
-//! Methods of a reservation that commit by themselves, as stored procedures often do.
+//! Methods of a reservation that run their own commit, as stored procedures often do.
 
 use unanimo_mariadb::{Reservations, Vote};
 use unanimo_participant::{Bytes, ResourceError, ResourceManager as _, Settlement};

@@ -119,7 +119,7 @@ async fn the_server_certificate_is_verified() {
     replace("root.crt");
     connect_with_retry(|| async { Ok(connector.connect().await?) }).await;
 
-    // Nor does a changed system trust store.
+    // A changed system trust store needs no restart either.
     replace("untrusted/ca.crt");
     let variables = [("SSL_CERT_FILE", changed.to_str().unwrap()), (SERVER_URL, &url)];
     rerun_test("the_server_certificate_is_verified", &variables).unwrap();

@@ -256,7 +256,7 @@ async fn a_snapshot_isolation_conflict_is_a_retryable_no() {
     }
 }
 
-/// The driver gives the reply of a cancelled statement to the next one, and so on for as long as the connection lives.
+/// The driver gives the reply of a cancelled statement to the next one, and all later replies on that connection lag too.
 #[tokio::test]
 async fn a_cancelled_statement_prevents_a_yes_vote_and_its_connection_is_not_reused() {
     async fn check(world: &World, manager: impl ResourceManager) {
