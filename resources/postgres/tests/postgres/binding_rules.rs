@@ -54,7 +54,7 @@ pub(crate) async fn check_bindings<M: ResourceManager + Clone>(
     let (own, namesake) = (production.options(name, 1), staging.options(name, 1));
     let open = async |world: &World| connect(&world.url, &own).await;
 
-    // A namesake from another cluster is refused before it kills a session.
+    // A participant with the same names from another cluster is refused before it kills a session.
     let manager = open(&world).await;
     let participant = start(&own, manager.clone()).await.unwrap();
     let Ok(Preparation::Yes { redo }) = manager.prepare(transaction(1), operation).await else {

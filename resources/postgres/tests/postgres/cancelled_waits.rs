@@ -1,5 +1,5 @@
-//! The server answers a cancelled wait for its synchronous standby with a warning and a success. Neither that call nor its retry, which
-//! finds the work done, may report a result that a failover would undo.
+//! The server answers a cancelled wait for its synchronous standby with a warning and a success. The call must not report a result that a
+//! failover would undo. The same applies to its retry, which finds the work already done.
 
 use local_processes::PostgresServer;
 use tokio::select;

@@ -36,7 +36,7 @@ async fn recovery_lists_no_promise_of_another_schema() {
     server.kill().unwrap();
     server.restart().unwrap();
     assert_own_only().await;
-    // Nor do they count as promises of the other mode.
+    // Prepared transactions of another schema do not block a service with reservations either.
     let mut reserving = World::at(&server.url("postgres"), "reserving").await;
     reserving.name = "production".to_owned();
     assert_eq!(reserving.reserving().await.prepared().await.unwrap(), []);

@@ -12,7 +12,7 @@ use unanimo_participant::{Bytes, Preparation, ResourceError, ResourceManager as 
 use crate::driver::Postgres;
 use crate::support::{Script, TIMEOUT, World, commit, connect, journal_of, take_seat, transaction};
 
-/// A process without a data folder. Its records say when they were written: "early" or "late".
+/// A process without a data folder. Each of its records contains its kind: "early" or "late".
 struct Service {
     postgres: Postgres,
     journal: Arc<dyn SharedJournal>,
@@ -98,7 +98,7 @@ async fn a_slow_operation_records_its_promise_again() {
     assert_eq!(service.finish(1, RequestHash::NONE).await, "late");
 }
 
-/// The branch holds row locks meanwhile.
+/// Deleting the other records would delay a branch that holds row locks.
 #[tokio::test]
 async fn a_slow_operation_leaves_other_unused_records_to_the_clean_up() {
     let world = World::new("early_own").await;

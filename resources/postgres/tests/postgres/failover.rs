@@ -367,7 +367,7 @@ async fn an_abort_follows_a_switchover() {
     let redo = yes(&postgres, 1, take_seat(1)).await;
     commit(&postgres, 1, redo).await;
     let new_primary = servers.switch_over().await;
-    // A promise on the new primary, of which the old one knows nothing.
+    // Makes a promise on the new primary, which the old primary lacks.
     let redo = yes(&servers.world.start().await, 2, take_seat(2)).await;
     let aborting = async {
         while postgres.restore(transaction(2), redo.clone()).await.is_err() {}

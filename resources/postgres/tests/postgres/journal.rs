@@ -350,7 +350,7 @@ async fn a_repeated_operation_does_not_hide_that_its_transaction_is_closed() {
     postgres.commit(tx, Bytes::new()).await.unwrap();
     journal.close_below(below).await.unwrap();
 
-    // The operation fails on its own row, and no mark shows that.
+    // The repeated operation conflicts with the row that it has committed, and no mark records that commit.
     let failed = postgres.prepare(tx, take_seat(1)).await.unwrap_err();
     assert!(failed.to_string().contains("another process"), "{failed}");
     postgres.prepare(tx, take_seat(2)).await.unwrap();

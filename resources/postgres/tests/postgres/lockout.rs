@@ -40,7 +40,7 @@ async fn the_transactions_of_a_locked_out_process_commit_at_another() {
     kill_sessions(&world, "query not like '%into unanimo_processes%'").await;
     let other = Process::start(&world.url, shop.without_folder("locked_out", 2)).await;
     let buy = |seat| submit_bytes(&shop, [("locked_out", take_seat(seat))]);
-    // Each goes to either process.
+    // Each transaction may go to either process.
     for submitted in (1..=20).map(buy).collect::<Vec<_>>() {
         let decision = timeout(TIMEOUT, submitted).await.expect("no failover");
         assert_eq!(decision.unwrap().unwrap(), Decision::Commit);

@@ -180,7 +180,7 @@ async fn a_replication_login_reports_the_error_of_each_host() {
     let url = url.replace("/postgres?", &format!(",{down}/postgres?"));
     let connector = Connector::new(&url, None, "log").await.unwrap();
     let error = connector.replicate().await.err().unwrap().to_string();
-    // Depending on its version, the server says "walsender" or "WAL sender".
+    // Depending on its version, the server's error contains "walsender" or "WAL sender".
     assert!(error.contains("sender"), "{error}");
     assert!(error.contains(&format!("port {}", down.port())), "{error}");
 }

@@ -1,4 +1,5 @@
-//! A cluster that replaces a lost one relies on committed members to repeat their Yes, whatever their operations would answer by then.
+//! A cluster that replaces a lost one relies on committed members to repeat their Yes, even if their operations would vote differently when
+//! they run again.
 
 use std::time::Duration;
 
@@ -19,7 +20,8 @@ const IDENTITIES: &str =
 
 const MEMBERS: [&str; 2] = ["lost_writer", "lost_reader"];
 
-/// The statements of both members. If repeated, the writer's fails, fails when it is prepared, or changes nothing while the reader's fails.
+/// The statements of both members. When repeated, the writer's statement fails immediately in the first request, and at
+/// `PREPARE TRANSACTION` in the second. In the third it changes nothing, and the reader's statement fails.
 const REQUESTS: [[&str; 2]; 3] = [
     ["insert into seats values (1, 'a')", "select 1"],
     ["insert into rooms values (1)", "select 1"],
@@ -78,7 +80,7 @@ async fn a_retry_after_the_loss_of_the_cluster_finds_the_commit() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn commits_that_one_process_cannot_apply_survive_the_loss_of_the_cluster() {
-    // Enough for the new cluster to send some to each process.
+    // Enough orders that the new cluster sends some to each process.
     const ORDERS: usize = 12;
     const NAMES: [&str; 2] = ["stuck_writer", "stuck_reader"];
     let (world, coordinator) = (World::with_stock("stuck_commits").await, Runtime::new().unwrap());

@@ -19,7 +19,7 @@ use crate::support::{
 /// Runs PgBouncer, and kills it when this process ends for any reason. After `SIGTERM`, version 1.23 or later would wait for its clients.
 const GUARD: &str = r#"PATH=$PATH:/usr/sbin; pgbouncer -q "$1" & read -r _; kill -s KILL "$!"; wait"#;
 
-/// What puts the test's schema on the `search_path`. PgBouncer refuses the startup option that the other tests use.
+/// The setting that puts the test's schema on the `search_path`. PgBouncer refuses the startup option that the other tests use.
 #[derive(Clone, Copy)]
 enum PathSource {
     Role,

@@ -326,7 +326,7 @@ async fn a_lookup_reads_the_servers_locks_only_for_a_locked_branch() {
         row.unwrap().get::<_, bool>(0)
     };
     assert_eq!(journal.find(transaction(1)).await.unwrap(), Lookup::Nothing);
-    // A record without a prepared transaction takes the full query.
+    // For a record without a prepared transaction, the lookup runs the full query.
     let record = format!(
         "insert into unanimo_promises values ('test/lock_probe', '{}', 0, '')",
         transaction(2)

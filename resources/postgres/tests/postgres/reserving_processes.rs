@@ -238,7 +238,7 @@ async fn a_duplicate_of_a_promised_reservation_does_not_vote_read_only() {
     let error = vote(1).await.unwrap_err().to_string();
     assert!(error.contains("another process"), "{error}");
     assert_eq!(vote(2).await.unwrap(), Preparation::ReadOnly);
-    // Nor does it vote No if only the first process, which may be a later version, can parse the operation.
+    // The second process also does not vote No if only the first process, which may be a later version, can parse the operation.
     let unparsed = second.prepare(transaction(1), "unknown kind".into()).await;
     let error = unparsed.unwrap_err().to_string();
     assert!(error.contains("another process"), "{error}");

@@ -1,4 +1,4 @@
-//! Methods of a reservation that try to commit by themselves.
+//! Methods of a reservation that try to run their own commit.
 
 use unanimo_participant::{ResourceError, ResourceManager as _};
 use unanimo_postgres::Vote;

@@ -74,7 +74,7 @@ async fn server_certificates_are_verified() {
     }
     for mode in ["verify-full", "verify-ca"] {
         let connected = connect("localhost", &format!("{mode}&hostaddr=127.0.0.1"), root).await;
-        // Only sqlx 0.8 cannot keep the name and the address apart.
+        // Only sqlx 0.8 checks the certificate against the address instead of the host name.
         let is_refused = env!("CARGO_PKG_NAME") == "unanimo-postgres-sqlx08";
         assert_eq!(connected.is_err(), is_refused, "{connected:?}");
         if let Err(error) = connected {
@@ -162,7 +162,7 @@ async fn server_certificates_are_verified() {
     replace("root.crt");
     driver.connect(&config, false).await.unwrap();
 
-    // Nor does a changed system trust store.
+    // A changed system trust store needs no restart either.
     replace("untrusted/ca.crt");
     let variables = [("SSL_CERT_FILE", changed.to_str().unwrap()), (SERVER_URL, &url)];
     rerun_test("server_certificates_are_verified", &variables).unwrap();
