@@ -79,7 +79,7 @@ async fn check(world: &World, manager: impl ResourceManager) {
         Ok(Preparation::Yes { redo }) => manager.vote(transaction(104), redo).await,
         refused => refused,
     };
-    // A Yes is right only if the promise exists by now.
+    // A Yes is correct only if the promise already exists.
     match voted {
         Ok(Preparation::Yes { .. }) => {
             assert!(world.taken().await.contains(&104) || world.count_prepared().await == 1)
