@@ -1,13 +1,13 @@
 //! State machine of a branch: the part of a transaction at one participant.
 //!
-//! | Phase | What it means | May it abort unilaterally? |
+//! | Phase | Meaning | May it abort unilaterally? |
 //! |---|---|---|
-//! | `Unknown` | nothing is known of the transaction | yes |
+//! | `Unknown` | the participant has no state for the transaction | yes |
 //! | `Joining` | the resource manager works on an operation that the application sent | yes |
 //! | `Joined` | that work is done and held; no vote was requested | yes |
-//! | `Interrupted` | as `Joining`, but the branch aborts, unless another process has promised | it does |
+//! | `Interrupted` | as `Joining`, but the branch aborts, unless another process has promised | already aborting |
 //! | `Preparing` | the resource manager works on the operation, or votes on joined work | yes |
-//! | `Cancelling` | as `Preparing`, but an Abort has arrived | it does |
+//! | `Cancelling` | as `Preparing`, but an Abort has arrived | already aborting |
 //! | `Promising` | the resource manager could commit; the Prepared record is not durable yet | yes |
 //! | `Prepared` | the record is durable: in doubt until the decision is known (R3) | **no** |
 //! | `Committing` | the decision is Commit; the resource manager applies it | – |
@@ -44,7 +44,7 @@ pub struct Branch {
 }
 
 impl Branch {
-    /// A branch of which the participant knows nothing.
+    /// A branch in its initial phase, `Unknown`.
     pub fn unknown(transaction: TransactionId) -> Self {
         Self {
             transaction,
@@ -246,7 +246,7 @@ fn prepare(transaction: TransactionId, phase: Phase, request: PrepareRequest, no
                 smallvec![BranchEffect::Vote(no(NEVER_SAW))],
             ),
         },
-        // A Prepare that has an operation, or whose hash is not that of its member list, is for a different request than the joined work.
+        // A Prepare is for a request other than the joined work if it has an operation, or if its hash is not the hash of its member list.
         Phase::Joining { .. } | Phase::Joined { .. } if !join::is_for_joined_work(&request) => {
             other_request(phase)
         }
@@ -302,7 +302,7 @@ fn promise(transaction: TransactionId, request: PrepareRequest, redo: Bytes, now
     )
 }
 
-/// The vote if the shared journal already has a promise or commit under this id: Yes only if it is for the same request (R12).
+/// The vote if the shared journal already has a promise or commit under this id: Yes only if that record is for the same request (R12).
 fn shared_yes(request: &PrepareRequest, found: RequestHash) -> Vote {
     match request.request_hash == found {
         true => Vote::Yes,

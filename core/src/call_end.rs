@@ -1,8 +1,8 @@
-//! What a client may conclude about a transaction when its attempts end without an answer (R13).
+//! Classifies a client's call that ends without an answer as definite or indefinite (R13).
 
 use crate::mutants::{self, Mutant};
 
-/// Which earlier call, from any process, may have started the same transaction.
+/// The earlier call, from any process, that may have started the same transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EarlierCall {
     /// None: this is the first call with a new id.
@@ -33,7 +33,7 @@ pub enum CallEnd {
     Refused,
     /// Neither an attempt of this call nor an earlier call has started the transaction.
     NotStarted,
-    /// Nothing more will happen under the id. An earlier call or attempt may have committed it.
+    /// The id is closed and cannot be used again. An earlier call or attempt may have committed the transaction.
     Expired,
     /// The transaction may have committed, or may still commit.
     Unknown,

@@ -1,8 +1,8 @@
 //! Rules of a coordinator node around its [`Transaction`](crate::Transaction)s. The node's driver and all simulations call
 //! these functions, and execute the returned steps.
 //!
-//! [`Node`] is the state that the rules read: the table as far as the node has applied it, its active transactions, its clocks
-//! and limits. A node may be behind, so a rule whose result depends on the latest state requests a read barrier first.
+//! [`Node`] is the state that the rules read: the node's applied table, active transactions, clocks and limits. A node's replica may lag,
+//! so a rule whose result depends on the latest state requests a read barrier first.
 
 mod audit_clock;
 mod cluster_time;
@@ -43,7 +43,7 @@ pub trait Node {
     /// A failed read, or a refusal.
     type Error: From<<Self::Table as View>::Error> + From<Refusal>;
 
-    /// The table as far as the node has applied it.
+    /// The table as of the last log entry that the node has applied.
     fn table(&self) -> &Self::Table;
 
     /// Whether the node is running this transaction.
@@ -59,10 +59,10 @@ pub trait Node {
     fn majority_time(&self) -> Option<Timestamp>;
 }
 
-/// How up to date the table of a node is known to be.
+/// The consistency level of a read from a node's table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Freshness {
-    /// Other nodes may have applied more.
+    /// The read may be stale: other nodes may have applied later entries.
     Applied,
     /// A read barrier after the request's arrival has confirmed that this node leads and has applied all earlier entries.
     Confirmed,

@@ -4,7 +4,7 @@ use std::fmt;
 
 use crate::{Members, ParticipantId};
 
-/// The irrevocable outcome of a transaction. It exists once the decision table has it on a quorum's disks (R1, R2).
+/// The irrevocable outcome of a transaction. It exists once its record in the decision table is durable on a quorum (R1, R2).
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Decision {
     /// Every member voted Yes or ReadOnly: all effects are applied.
@@ -95,7 +95,7 @@ impl fmt::Display for AbortReason {
     }
 }
 
-/// Why a message correctly had no effect (R9). Drivers count these.
+/// Why a state machine ignored a message that violates no rule (R9). Drivers count these reasons.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum IgnoreReason {
     /// A duplicate of the member's vote.

@@ -1,4 +1,4 @@
-//! Holds: what a service reserves for a customer before there is a transaction, such as the goods in a cart.
+//! Holds: resources that a service reserves for a customer before a transaction exists, such as the goods in a cart.
 //!
 //! A hold has a time to live, after which its service may release it. A transaction takes over holds by promising them. A promised hold
 //! does not expire: only the transaction's decision ends it (R3). After an abort the customer keeps the holds.

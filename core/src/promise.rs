@@ -17,11 +17,11 @@ pub enum PromiseState {
     Committed,
 }
 
-/// What one vote shows about the member's branch.
+/// The evidence in one vote about the member's branch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum PromiseReport {
     State(PromiseState),
-    /// The member has no promise, or is of an earlier version.
+    /// The member has no promise, or runs an earlier version.
     Absent,
     /// The branch belongs to another request under the id (R12).
     OtherRequest,

@@ -88,7 +88,7 @@ pub struct Contradiction {
     pub transaction: TransactionId,
     /// The state of the branch according to the earlier records.
     pub known: &'static str,
-    /// What the later record says.
+    /// The state according to the later record.
     pub found: &'static str,
 }
 

@@ -1,7 +1,7 @@
 //! The leader's reply to a `Register`, and what the participant may conclude from it (R11).
 //!
-//! The [decision table](crate::table) refuses any position below the highest that it has seen. Such a call either comes from an old copy of
-//! the data, or a vote has overtaken it; only the participant's journal shows which.
+//! The [decision table](crate::table) refuses any position below the highest that it has recorded. A refused call either comes from an old
+//! copy of the data or was overtaken by a vote. Only the participant's journal can distinguish the two cases.
 
 use std::cmp::Ordering;
 
@@ -22,13 +22,13 @@ pub enum RegistrationPurpose {
 pub enum RegistrationReply {
     /// The table has the registration.
     Accepted,
-    /// The table differs from a renewal only by this later position.
+    /// The table's entry matches the renewal, except that it has this later position.
     LaterPosition(Position),
     /// The table has refused the registration.
     Outdated,
 }
 
-/// What a reply proves about the participant's data.
+/// The conclusion from a reply about the participant's data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RegistrationVerdict {
     /// The cluster has the generation and the addresses, and the journal has every position that the cluster has seen.
@@ -60,7 +60,8 @@ impl RegistrationReply {
         }
     }
 
-    /// `current` is the witness that the participant would offer next. It must be read after the reply has arrived.
+    /// Interprets the reply. `current` is the witness that the participant would offer next. The caller must read it after the reply has
+    /// arrived.
     pub fn verdict(self, offered: Witness, current: Witness) -> RegistrationVerdict {
         match self {
             Self::LaterPosition(_) if current.generation != offered.generation => {
@@ -80,13 +81,14 @@ impl RegistrationReply {
     }
 }
 
-/// What the reply [`Outdated`](RegistrationReply::Outdated) proves to a process that shares its journal. `current` and `is_confirmed`
+/// Interprets the reply [`Outdated`](RegistrationReply::Outdated) for a process that shares its journal. `current` and `is_confirmed`
 /// describe the journal after the reply has arrived.
 pub fn shared_refusal_verdict(offered: Witness, current: Witness, is_confirmed: bool) -> RegistrationVerdict {
     match RegistrationReply::Outdated.verdict(offered, current) {
         // Only a confirmed generation has votes that can overtake the call.
         RegistrationVerdict::Overtaken if is_confirmed => RegistrationVerdict::Overtaken,
-        // The cluster has refused the position at which the generation began. If the witness differs, another process has begun one.
+        // The cluster has refused the position at which the generation began. If the witness differs, another process has begun a new
+        // generation.
         RegistrationVerdict::Refused if !is_confirmed => RegistrationVerdict::Refused,
         _ => RegistrationVerdict::Inconclusive,
     }

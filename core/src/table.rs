@@ -122,7 +122,7 @@ fn decide<V: View>(view: &V, proposal: &Proposal) -> Result<(Vec<Change>, Comman
     if let Some(stored) = view.record(key)?.filter(|_| !mutants::is_on(Mutant::M6)) {
         return Ok((Vec::new(), CommandResult::Decided(stored)));
     }
-    // Below the watermark a missing record proves nothing: it may have been forgotten (R7).
+    // Below the watermark a missing record is inconclusive, because the table may have forgotten it (R7).
     let horizon = view.horizon()?;
     if horizon.has_closed(proposal.transaction) {
         let watermark = horizon.watermark;
@@ -280,7 +280,7 @@ fn configure<V: View>(view: &V, setting: Setting) -> Result<(Vec<Change>, Comman
     Ok((changed.into_iter().collect(), CommandResult::Configured(settings)))
 }
 
-/// Removes the address of a participant. Its witness is kept, because the participant may come back on a copy of its data, and its
+/// Removes the address of a participant. The table keeps its witness, because the participant may restart on a copy of its data, and its
 /// votes may still be in flight (R11).
 fn unregister<V: View>(
     view: &V,

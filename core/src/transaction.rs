@@ -412,8 +412,8 @@ impl Transaction {
 
     fn handle_record(&mut self, record: DecisionRecord) -> Vec<TransactionEffect> {
         match &self.phase {
-            // The table may have a decision while members still vote: another leader decided, or the initiator requested an abort
-            // through another node. The recorded one is final.
+            // The table may have a decision while members still vote: another leader decided, or the initiator requested an abort through
+            // another node. The recorded decision is final.
             TransactionPhase::Preparing { .. } | TransactionPhase::Deciding { .. } => {
                 self.adopt_record(record)
             }

@@ -77,8 +77,8 @@ impl Tally {
         }
     }
 
-    /// Counts a vote; false if it changes nothing. A No overrides a Yes of the same member, whichever arrives first. A Yes is a promise and
-    /// does not turn into ReadOnly.
+    /// Counts a vote, and returns whether the tally changed. A No overrides a Yes of the same member, regardless of their order. A Yes is a
+    /// promise, so a later ReadOnly does not replace it.
     pub fn count(&mut self, participant: &ParticipantId, vote: Vote) -> bool {
         let Some(counted) = self.votes.get_mut(participant) else {
             return false;
@@ -191,7 +191,7 @@ mod tests {
             (vec![("a", Vote::ReadOnly), ("b", Vote::Yes)], Verdict::Unanimous),
             (vec![("b", no("x"))], refused("b")),
             (vec![("a", Vote::Yes), ("b", no("x"))], refused("b")),
-            // A No is final, whatever else the same member votes.
+            // A No is final, regardless of the same member's other votes.
             (
                 vec![("b", no("x")), ("b", Vote::Yes), ("a", Vote::Yes)],
                 refused("b"),

@@ -27,7 +27,7 @@ fn functions_in(source: &str) -> impl Iterator<Item = String> {
     })
 }
 
-/// Lists what one entry lacks, and the files, functions and tests it names that do not exist.
+/// Lists the missing fields of one entry, and the nonexistent files, functions and tests that it names.
 fn missing(root: &Path, mutation: &toml::Value, tests: &BTreeSet<String>) -> Vec<String> {
     let text = |key: &str| mutation.get(key).and_then(toml::Value::as_str);
     let mut missing = Vec::new();

@@ -394,11 +394,11 @@ fn closed_transactions_are_forgotten_when_no_member_needs_them_and_then_refused(
     )));
     let watermark = transaction(4);
     assert_eq!(again, CommandResult::Expired { watermark });
-    // Neither time nor watermark goes back.
+    // Cluster time and watermark are monotonic.
     table.apply(&Command::Advance(closing_below(1)));
     let Ok(horizon) = table.horizon();
     assert_eq!(horizon, closing_below(4));
-    // A record that is kept is returned, however old it is.
+    // The table returns a retained record regardless of its age.
     let kept = table.apply(&Command::Decide(decide(
         2,
         Decision::Abort(AbortReason::Presumed),
@@ -502,7 +502,7 @@ fn a_plaintext_caller_finds_its_binding_among_those_of_all_clients() {
     }
     let mut assert_binds = |asked: Command, known: Binding| assert_eq!(try_bind(&mut table, &asked), known);
     assert_binds(bind_as("b", "k", 4, 1), owned("b", 2, 1));
-    // If two clients have sent the same request, only the transaction id tells them apart.
+    // If two clients have sent the same request, only the transaction id distinguishes them.
     assert_binds(bind_as("d", "k", 4, 1), owned("d", 4, 1));
     assert_binds(bind("k", 4, 1), owned("d", 4, 1));
     assert_eq!(

@@ -1,4 +1,4 @@
-//! Which role may make which call. `docs/security.md` shows the same table.
+//! The access policy: the calls that each role may make. `docs/security.md` shows the same table.
 
 use thiserror::Error;
 
@@ -97,8 +97,8 @@ impl Call {
             .into_iter()
             .filter(|kind| self.access(*kind) != Access::Never);
         let allowed: Vec<_> = allowed.map(RoleKind::as_str).collect();
-        // The remedy suggests the last allowed role, which is `operator` if nodes and operators are both allowed: operators lack a
-        // certificate more often than nodes do.
+        // The remedy suggests the last allowed role. If nodes and operators are both allowed, that role is `operator`, because operators
+        // lack a certificate more often than nodes do.
         let example = allowed.last().copied().unwrap_or_default();
         let remedy = format!("use a certificate for that role: create one with `unanimo cert {example}`");
         Err(self.forbidden(role, allowed.join(" or "), remedy))

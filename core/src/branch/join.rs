@@ -96,7 +96,7 @@ pub(super) fn join(
     }
 }
 
-/// The resource manager has finished a joining operation.
+/// Handles the resource manager's result for a joining operation.
 pub(super) fn handle_resolution(
     transaction: TransactionId,
     request: JoinRequest,
@@ -136,7 +136,7 @@ pub(super) fn handle_resolution(
     )
 }
 
-/// The resource manager has finished an abandoned operation.
+/// Handles the resource manager's result for an abandoned operation.
 pub(super) fn handle_interrupted_resolution(
     transaction: TransactionId,
     done: Option<Work>,
@@ -167,12 +167,12 @@ pub(super) fn is_for_joined_work(request: &PrepareRequest) -> bool {
     request.operation.is_none() && request.request_hash == RequestHash::of_members(&request.members)
 }
 
-/// A Prepare arrived while an operation is running.
+/// Handles a Prepare that arrives while an operation is running.
 pub(super) fn prepare_unfinished(done: Option<Work>) -> Transition {
     interrupt(done, UNFINISHED, smallvec![BranchEffect::Vote(no(UNFINISHED))])
 }
 
-/// A Prepare arrived: the resource manager votes on its holds. Reads need no vote.
+/// Handles a Prepare for joined work by requesting the resource manager's vote on its holds. Read-only work needs no such vote.
 pub(super) fn prepare(
     transaction: TransactionId,
     work: Work,

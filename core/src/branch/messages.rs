@@ -24,7 +24,7 @@ pub struct JoinRequest {
 /// The answer to an operation of the application.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum JoinAnswer {
-    /// The operation was done, and waits for the transaction's commit.
+    /// The resource manager has executed the operation. The work waits for the transaction's commit.
     Joined,
     /// The operation was refused. Unless the commit has begun, this participant will vote No.
     Refused {
@@ -133,7 +133,7 @@ pub enum BranchInput {
     },
     /// A coordinator delivers the decision Abort.
     Abort,
-    /// An inquiry of this branch is answered.
+    /// The cluster has answered an inquiry of this branch.
     Answered {
         /// Hash of the request in the inquiry.
         request_hash: RequestHash,

@@ -1,7 +1,7 @@
-//! Cluster time, which no wall clock can make jump (R8), and the watermark that it advances (R7).
+//! Cluster time, which is immune to jumps of wall clocks (R8), and the watermark that it advances (R7).
 //!
 //! The table holds the time. The leader advances it, never past the clocks of a majority, and at most 1/[`CATCH_UP`] faster than its own
-//! monotonic clock. So clocks that jump forward close nothing early. Without a leader the time stands still, which only extends the
+//! monotonic clock. So a forward clock jump closes no transaction early. Without a leader the time does not advance, which only extends the
 //! retention of records. [`retained_for`] extends the retention window to compensate for the faster rate during catch-up.
 
 use std::time::Duration;
@@ -199,7 +199,7 @@ mod tests {
             (at(500_000), at(900_000), SECOND, at(501_015)),
             // All clocks jump back.
             (at(500_000), at(100_000), SECOND, at(500_000)),
-            // A new leader has seen no time pass.
+            // No time has elapsed since the node became the leader.
             (at(500_000), at(900_000), Duration::ZERO, at(500_000)),
             // After a long pause the time advances by the maximum step.
             (at(500_000), at(900_000), SECOND * 20, at(520_000)),

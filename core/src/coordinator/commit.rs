@@ -93,7 +93,7 @@ pub enum CommitStep {
     JoinOrStart,
 }
 
-/// Answers a request to commit from the table, or lets it run.
+/// Answers a request to commit from the table, or returns the next step towards running it.
 pub fn commit<N: Node>(
     node: &N,
     request: &CommitRequest<'_>,

@@ -9,9 +9,9 @@
 //! | all have promised or committed | Commit: no member has aborted |
 //! | one has committed | Commit: a No can only come from a read-only member |
 //! | one votes No, and the others that may have promised are in doubt | Abort: no member has committed |
-//! | anything else, such as a silent member or another request | none, until the members report more or an operator decides |
+//! | anything else, such as an unresponsive member or another request | none, until the members report more or an operator decides |
 //!
-//! The first No does not decide: it may come from a member that only read, or that knows of an abort. So the leader [awaits all
+//! The first No does not decide: it may come from a read-only member, or from a member that knows of an abort. So the leader [awaits all
 //! votes](crate::Transaction::await_all_votes).
 //!
 //! An inquiry alone does not prove that a participant has not committed: if several processes share a journal, one may inquire about a
@@ -84,7 +84,7 @@ pub enum ResolveStep {
     NotInDoubt,
     /// Refuse a Commit: members are in doubt about different requests, and the lost cluster has committed at most one of them (R12).
     SeveralRequests,
-    /// Propose this decision without [`check_decision`], because the operator is responsible for it. Answer with the recorded one.
+    /// Propose this decision without [`check_decision`], because the operator is responsible for it. Answer with the recorded decision.
     Decide(Proposal),
 }
 

@@ -11,7 +11,7 @@ use crate::table::{Horizon, Settings};
 /// Measures how far a node's table is behind the leader's, by the node's monotonic clock. `now` is the time since a fixed start.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ReplicationLag {
-    /// The latest time at which the node was up to date: it has applied the commit index that it learned at that time.
+    /// The latest time at which the node learned a commit index that it has since applied.
     current_at: Option<Duration>,
     /// A commit index of the leader that the node has yet to apply, and when it arrived.
     target: Option<(u64, Duration)>,
@@ -65,8 +65,8 @@ pub struct IdClocks {
 impl IdClocks {
     /// The timestamp of a new id: the wall clock, clamped to the range from cluster time to half the tolerance after it.
     ///
-    /// [`Settings::accepted`] comes from the wall clocks, and after downtime cluster time lags behind them. So the range also extends
-    /// beyond that cutoff. Otherwise a new id would count as one that the lost cluster may have decided.
+    /// The cutoff [`Settings::accepted`] comes from the wall clocks, and after downtime cluster time lags behind them. So the range also
+    /// extends beyond that cutoff. Otherwise the cluster would treat a new id as one that the lost cluster may have decided.
     pub fn timestamp(&self) -> Timestamp {
         let time = self.horizon.time;
         if time == Timestamp::default() {
@@ -78,8 +78,9 @@ impl IdClocks {
 
     /// The answer to `Begin`: the [`timestamp`](Self::timestamp), or `None` if the leader has to answer.
     ///
-    /// A node that is cut off or catching up has an old cluster time, so its ids may be closed. It defers to the leader if its replication
-    /// lag is unknown or exceeds half a window, unless its wall clock shows that the id is recent, as after a restart of the whole cluster.
+    /// A node that is partitioned or catching up has a stale cluster time, so its ids may be closed. It defers to the leader if its
+    /// replication lag is unknown or exceeds half a window. The exception is an id that is recent by the node's wall clock, as after a
+    /// restart of the whole cluster.
     pub fn begin(&self, is_ready_leader: bool) -> Option<Timestamp> {
         let (timestamp, limit) = (self.timestamp(), self.window() / 2);
         let is_current =

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::{ParticipantId, RequestError, RequestHash, TransactionId};
 
-/// Why the coordinator refuses a request. Each variant says what the caller may conclude.
+/// Why the coordinator refuses a request. Each variant documents what the caller may conclude.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Refusal {
     /// The transaction is closed and has no record: its outcome is unknown, and nothing will happen under this id (R7).

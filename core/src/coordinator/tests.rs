@@ -60,7 +60,7 @@ impl TestNode {
         node
     }
 
-    /// Closes everything that began before `NOW`.
+    /// Closes all transactions that began before `NOW`.
     fn close(&mut self) {
         let watermark = TransactionId::first_at(NOW);
         self.table

@@ -1,4 +1,4 @@
-//! What a participant's replies prove about its journal (R11).
+//! Witnesses in a participant's replies, which prove how far its journal extends (R11).
 
 use crate::table::Witness;
 use crate::{Generation, Position, Vote};

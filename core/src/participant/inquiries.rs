@@ -48,7 +48,7 @@ impl InquirySchedule {
         self.insert(transaction, since, now.saturating_add(self.inquiry_after));
     }
 
-    /// Recovery found a branch in doubt. It inquires immediately.
+    /// Schedules an immediate inquiry for a branch that recovery found in doubt.
     pub fn note_recovered(&mut self, transaction: TransactionId, since: Timestamp, now: Duration) {
         self.insert(transaction, since, now);
     }
@@ -74,8 +74,8 @@ impl InquirySchedule {
         }
     }
 
-    /// The inquiry was refused: the branch inquires again after a backoff that doubles up to `longest`. Returns whether this is the first
-    /// of consecutive refusals.
+    /// Reschedules a refused inquiry with exponential backoff, capped at `longest`. Returns whether this is the first of consecutive
+    /// refusals.
     pub fn note_refused(&mut self, transaction: TransactionId, now: Duration, longest: Duration) -> bool {
         let Some(pending) = self.branches.get_mut(&transaction) else {
             return false;

@@ -1,4 +1,4 @@
-//! When a process has to read the shared journal before it gives a message to its branch.
+//! Decides whether a process has to read the shared journal before it passes a message to its branch.
 //!
 //! A branch without a promise knows only the work of its own process, and that work may repeat a transaction that another process has
 //! promised or committed.
@@ -6,7 +6,8 @@
 use crate::values::refusal::ABORTED;
 use crate::{Branch, BranchEffect, BranchInput, BranchPhase, Timestamp, Vote};
 
-/// Whether the branch's answer to this input could contradict another process. If not, the caller steps the same state with the same `now`.
+/// Whether the branch's answer to this input could contradict another process. If the result is false, the caller applies the input to the
+/// same state with the same `now`.
 pub fn may_contradict_peer(branch: &Branch, input: &BranchInput, now: Timestamp) -> bool {
     if branch.promise_state().is_some() {
         return false;
@@ -29,8 +30,8 @@ pub fn may_contradict_peer(branch: &Branch, input: &BranchInput, now: Timestamp)
     }
 }
 
-/// Whether the branch would vote No or ReadOnly without a decision or a call of the resource manager. A dry run, so that the state machine
-/// remains the only list of these cases.
+/// Whether the branch would vote No or ReadOnly without a decision or a call to the resource manager. This function dry-runs the state
+/// machine, so that these cases are not listed a second time.
 fn declines(branch: &Branch, prepare: &BranchInput, now: Timestamp) -> bool {
     let (_, effects) = branch.clone().step(prepare.clone(), now);
     effects.iter().any(|effect| match effect {

@@ -1,4 +1,4 @@
-//! How long a participant remembers read-only branches, which leave no record.
+//! Bounded in-memory retention of read-only branches, which have no journal record.
 
 use std::collections::VecDeque;
 use std::time::Duration;

@@ -16,8 +16,8 @@ const MAX_BOOKMARK_PROMISES: usize = 1024;
 /// The index of needed journal records: enough to retain every prepared branch, and to rebuild a lost branch table.
 ///
 /// An *end record* is the Committed or Aborted record of a branch. A Prepared record is needed until the branch's end record is durable and
-/// its outcome is in the branch table. An end record is needed until its transaction is closed. Everything before the first needed record
-/// can be released.
+/// its outcome is in the branch table. An end record is needed until its transaction is closed. All records before the first needed one can
+/// be released.
 #[derive(Clone, Debug, Default)]
 pub struct RetentionIndex {
     /// The number of end records that fills an extent; a merged extent has more. Extents are released whole.

@@ -1,5 +1,5 @@
-//! The votes that a process with a shared journal withholds, because a cluster that replaces a lost one would take them as proof that the
-//! participant has not committed.
+//! Decides which votes a process with a shared journal withholds. A cluster that replaces a lost one would treat these votes as proof that
+//! the participant has not committed.
 
 use super::watermark::Watermark;
 use crate::table::ClusterIdentity;

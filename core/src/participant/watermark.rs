@@ -1,4 +1,4 @@
-//! The watermark at a participant: which inputs reach a branch whose id is closed or far ahead (R7).
+//! The watermark at a participant, and admission control for inputs whose transaction id is closed or far ahead (R7).
 
 use std::time::Duration;
 
@@ -24,12 +24,12 @@ pub enum RaiseResult {
     Implausible,
 }
 
-/// What to do with an input for an unknown branch.
+/// The admission decision on an input for an unknown branch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Admission {
     /// Pass the input to the branch.
     Step,
-    /// Acknowledge the input. Nothing is left to do, and nothing is recorded.
+    /// Acknowledge the input, without further work and without a record.
     Acknowledge,
     /// Refuse the input: the transaction is closed, so it may have been committed and forgotten.
     Expired,

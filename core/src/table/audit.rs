@@ -10,7 +10,7 @@ const FAILURE_BYTES: usize = 768;
 /// The outcome of a command. The trail has a quota per outcome, so refused commands cannot evict successful ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum CommandOutcome {
-    /// The command was carried out.
+    /// The command succeeded.
     Done,
     /// The command was refused, or its result is unknown.
     Failed,
@@ -40,7 +40,7 @@ pub struct AuditEntry {
     pub node: u64,
     /// The command with its arguments.
     pub command: String,
-    /// Why the command was refused, or why its result is unknown. None if it was carried out.
+    /// Why the command was refused, or why its result is unknown. None if it succeeded.
     pub failure: Option<String>,
 }
 

@@ -1,4 +1,4 @@
-//! Identities of clusters, which tell apart clusters of the same name.
+//! Cluster identities, which distinguish clusters of the same name.
 
 use std::fmt;
 use std::str::FromStr;

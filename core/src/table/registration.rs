@@ -15,7 +15,7 @@ const LAST: Witness = Witness {
 /// The registration of a participant, as the decision table stores it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct RegistryEntry {
-    /// Where coordinators call the participant.
+    /// The addresses at which coordinators call the participant.
     pub addresses: Addresses,
     /// The last known generation and journal position.
     pub witness: Witness,
@@ -25,7 +25,7 @@ pub struct RegistryEntry {
 /// interface.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Registration {
-    /// Where coordinators call the participant, as `host:port`.
+    /// The address at which coordinators call the participant, as `host:port`.
     pub address: String,
     /// The participant's generation and journal position.
     pub witness: Witness,

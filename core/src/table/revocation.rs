@@ -22,10 +22,10 @@ pub struct Revocation {
     pub by: Option<SerialNumber>,
 }
 
-/// When the revocation of a certificate ends. `expires` is the certificate's expiry, if known. The revocation lasts a day longer, because a
-/// node whose clock is behind cluster time would still accept the certificate.
+/// The time at which the revocation of a certificate ends. `expires` is the certificate's expiry, if known. The revocation lasts a day
+/// longer, because a node whose clock is behind cluster time would still accept the certificate.
 pub fn revoked_until(expires: Option<Timestamp>, now: Timestamp) -> Timestamp {
-    // Without an upper limit, revocations with made-up expiry dates could fill the list for ever.
+    // Without an upper limit, revocations with false expiry dates could fill the list permanently.
     let latest = now.after(MAX_VALIDITY);
     expires.unwrap_or(latest).min(latest).after(DAY)
 }

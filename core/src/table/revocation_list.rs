@@ -1,4 +1,4 @@
-//! The revocation list: how it changes when a certificate is revoked, or a revocation is undone.
+//! Applies revocations of certificates, and their reversals, to the revocation list.
 
 use super::{Change, CommandResult, Level, Revocation, View, has_reached, may_revoke};
 use crate::Timestamp;

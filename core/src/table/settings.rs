@@ -1,7 +1,7 @@
 //! Replicated settings of a cluster: the level of its replicated protocol, its identity, and its retention window.
 //!
-//! A node of an earlier version silently drops fields that it does not know, which would make its table diverge. So a change of
-//! [`apply`](super::apply) takes effect only from its [`Level`] on, which the cluster reaches when every node supports it.
+//! A node of an earlier version silently drops fields that it does not know, which would make its table diverge. So each change of
+//! [`apply`](super::apply) is gated by a [`Level`], which the cluster reaches when every node supports it.
 
 use std::fmt;
 use std::time::Duration;

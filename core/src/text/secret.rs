@@ -1,6 +1,6 @@
 //! Normalizes the content of password and key files.
 
-/// Strips what editors add to a secret file: a byte order mark, and trailing white space.
+/// Strips the characters that editors add to a secret file: a byte order mark, and trailing white space.
 pub fn trim_secret(text: &str) -> &str {
     text.trim_start_matches('\u{feff}').trim_ascii_end()
 }

@@ -1,4 +1,4 @@
-//! Operations, which participants carry out.
+//! Operations: the opaque payloads that participants execute.
 
 use std::fmt;
 

@@ -34,12 +34,12 @@ pub(crate) struct RunningTransaction {
 /// One node. Its whole state is volatile.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Node {
-    /// Whether the node believes that it is the leader.
+    /// Whether the node acts as leader, even if it was deposed.
     pub(crate) leads: bool,
     pub(crate) running: BTreeMap<u8, RunningTransaction>,
 }
 
-/// A node as the `coordinator` rules see it. The node has applied every entry, and ids are never too far ahead.
+/// Exposes a node's state to the `coordinator` rules. The node has applied every entry, and ids are never too far ahead.
 struct Rules<'a> {
     model: &'a Protocol,
     state: &'a State,
@@ -110,7 +110,7 @@ impl State {
         match resolve_key(&self.rules(model, node), binding, id, asked) {
             Ok(None) => self.join_or_start(model, node, request),
             Err(Refusal::Mismatch { .. }) => model.tally.increment(StepKind::KeyMismatch),
-            other => unreachable!("scopes with a key forget nothing: {other:?}"),
+            other => unreachable!("scopes with a key forget no records: {other:?}"),
         }
     }
 

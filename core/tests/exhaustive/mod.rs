@@ -4,7 +4,7 @@
 //! may be late, lost or duplicated. Records are durable only after a sync, and a crash loses any suffix of the unsynced records. Two nodes
 //! may act as leader at the same time.
 //!
-//! Violations that no single state shows, such as a duplicate effect, are recorded in [`rule::Facts`] by the step that causes them.
+//! Some violations, such as a duplicate effect, are not visible in a single state. The step that causes one records it in [`rule::Facts`].
 
 mod coordinator;
 mod message;

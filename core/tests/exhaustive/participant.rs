@@ -518,7 +518,7 @@ impl State {
                 model.tally.increment(StepKind::OldCopyRefused);
                 changed.refused = true;
                 if !changed.has_old_copy {
-                    self.record_violation(Rule::NoAlarm, "the newest data is taken for an old copy");
+                    self.record_violation(Rule::NoAlarm, "the newest data was refused as an old copy");
                 }
             }
         }
@@ -752,7 +752,7 @@ impl State {
     ) {
         let from = self.member(member);
         let witness = vote_witness(vote, from.promised_at(model.names.id(transaction)), from.start());
-        // Where generations are not checked, positions would only multiply the states.
+        // In scopes that do not check generations, positions would only enlarge the state space.
         let witness = witness.filter(|_| model.scope.generations);
         let vote = match vote {
             Vote::Yes => MemberVote::Yes,
@@ -852,7 +852,7 @@ impl Member {
         self.disk.contains(&self.registered_record())
     }
 
-    /// The end of the journal: at startup until the generation is confirmed, and the current one after that.
+    /// The witness for a registration: the journal's end at startup until the generation is confirmed, and its current end after that.
     fn witness_to_register(&self) -> Witness {
         match self.is_registered() {
             true => Witness {

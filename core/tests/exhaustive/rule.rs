@@ -18,7 +18,7 @@ pub(crate) enum Rule {
     NoAlarm,
 }
 
-/// Facts about the path to a state that the state does not show.
+/// History variables: facts about the path to a state that the state itself does not contain.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Facts {
     /// The first applied decision of each transaction, even after the table has forgotten it.

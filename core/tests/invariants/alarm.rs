@@ -1,4 +1,4 @@
-//! No message violates the protocol while every node follows the rules, whatever the network does.
+//! No network fault causes a protocol violation, as long as every node follows the rules.
 
 use super::{History, Invariant};
 use crate::world::Event;

@@ -1,4 +1,4 @@
-//! R5: "no record" is never an answer. An inquiry gets Abort only if the table has a decision for the transaction.
+//! R5: a missing record never justifies an answer. An inquiry gets Abort only if the table has a decision for the transaction.
 
 use super::{History, Invariant};
 use crate::world::{Event, InquiryAnswer, Message};

@@ -57,7 +57,7 @@ impl Invariant for Promise {
                     || participant.resource.committed().contains(id);
                 if entry.branch.in_doubt().is_some() && !held {
                     return Err(format!(
-                        "{at} is in doubt about {} and holds nothing",
+                        "{at} is in doubt about {} but has no holds",
                         transaction_name(*id)
                     ));
                 }
@@ -71,7 +71,7 @@ impl Invariant for Promise {
                 && !participant.resource.committed().contains(id);
             if lost {
                 return Err(format!(
-                    "{at} voted Yes to {} and holds nothing",
+                    "{at} voted Yes to {} but has no holds",
                     transaction_name(*id)
                 ));
             }

@@ -45,7 +45,7 @@ pub(crate) fn cycles(sources: &[(&str, &str)]) -> Vec<(String, String)> {
     found
 }
 
-/// Given a module and one of its ancestors, whether the module is or lies in a subfolder of the ancestor, rather than a single file.
+/// Given a module and one of its ancestors, whether the module is a subfolder of the ancestor or lies in one. False for a single file.
 fn involves_subfolder(a: &Path, b: &Path, uses: &BTreeMap<Path, ModuleImports>) -> bool {
     let (container, inner) = if a.len() < b.len() { (a, b) } else { (b, a) };
     let part = &inner[..=container.len()];

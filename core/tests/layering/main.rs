@@ -290,7 +290,7 @@ fn tests_that_never_run(one: &Crate) -> Vec<String> {
     let with_tests = sources.filter(|(path, text)| is_untested(path) && has_tests(text));
     with_tests
         .filter(|(path, _)| !is_included(path))
-        .map(|(path, _)| format!("{path} has tests, and its manifest says `test = false`"))
+        .map(|(path, _)| format!("{path} has tests, and its manifest sets `test = false`"))
         .collect()
 }
 
@@ -586,7 +586,7 @@ fn every_violation_is_found() {
                     ("bench/src/main.rs", "#[test]\nfn it_starts() {}"),
                 )
             },
-            Some("bench/src/main.rs has tests, and its manifest says `test = false`"),
+            Some("bench/src/main.rs has tests, and its manifest sets `test = false`"),
         ),
         (
             Crate {

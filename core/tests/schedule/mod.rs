@@ -183,7 +183,7 @@ impl Run<'_> {
         (usize::from(which) % self.schedule.transactions.len() + 1) as u64
     }
 
-    /// One of these lines, if there are any.
+    /// Selects one of these lines, if there are any.
     fn pick(from: &[String], which: u16) -> Option<String> {
         (!from.is_empty()).then(|| from[usize::from(which) % from.len()].clone())
     }

@@ -1,4 +1,4 @@
-//! The coordinator's driver around [`Transaction`], at any node that believes that it is the leader.
+//! The coordinator's driver around [`Transaction`], at any node that acts as leader, even a deposed one.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -67,7 +67,7 @@ impl Coordinator {
     }
 }
 
-/// A node as the `coordinator` rules see it. It never refuses an id for a timestamp too far in the future.
+/// Exposes a node's state to the `coordinator` rules. The node never refuses an id for a timestamp too far in the future.
 pub(super) struct Rules<'a> {
     table: &'a DecisionTable,
     running: &'a BTreeMap<TransactionId, RunningTransaction>,
@@ -106,8 +106,7 @@ impl Node for Rules<'_> {
 }
 
 impl World {
-    /// An initiator submits a request. A `blind` leader does not read the table first: it was deposed without noticing, and its
-    /// replica is behind.
+    /// An initiator submits a request. A `blind` leader does not read the table first, which models a deposed leader with a stale replica.
     pub(crate) fn submit(&mut self, node: usize, id: TransactionId, request: &Request, blind: bool) {
         let asked = CommitRequest::one_shot(id, request);
         self.join_or_start(node, &asked, request.branches().clone(), blind);
@@ -137,7 +136,7 @@ impl World {
         match coordinator::commit(&rules, request, Freshness::Applied) {
             Ok(CommitStep::Answer(decision)) => return self.answer(node_run, id, hash, Ok(decision)),
             Err(refusal) => return self.answer(node_run, id, hash, Err(refusal)),
-            // The rules ask for a read barrier if a member is unregistered. The world skips the barrier, because scripts register members
+            // The rules request a read barrier if a member is unregistered. The world skips the barrier, because scripts register members
             // only where generations matter.
             Ok(CommitStep::JoinOrStart | CommitStep::ReadBarrier) => {}
         }

@@ -258,7 +258,7 @@ impl World {
             state.apply(position, record);
         }
         let recovery = Recovery::of((1..).map(Position).zip(records));
-        let recovery = recovery.expect("our own records never contradict each other");
+        let recovery = recovery.expect("the participant's own records are consistent");
         let generation = state.generation.next(0);
         let participant = self.participant_mut(at);
         participant.start = Witness {

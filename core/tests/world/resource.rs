@@ -126,7 +126,7 @@ impl Resource {
                 })
             }
             Work::Join(transaction, operation) => WorkResult::Resolved(self.begin(*transaction, operation)),
-            // Earlier holds are kept, whatever the answer.
+            // Earlier holds are kept regardless of the answer.
             Work::Extend(transaction, operation) => {
                 WorkResult::Resolved(self.resolve(*transaction, operation))
             }
@@ -189,7 +189,7 @@ impl Resource {
         }
     }
 
-    /// Takes the holds of a promise again, at recovery.
+    /// Restores the holds of a promise at recovery.
     pub(crate) fn restore(&mut self, transaction: TransactionId) {
         self.holds.insert(transaction);
     }

@@ -133,7 +133,7 @@ fn an_operator_resolves_a_lost_clusters_transaction_for_members_in_doubt() {
         (proposal.decision, proposal.request_hash),
         (commit.clone(), one.request_hash)
     );
-    // The other member is silent, and may be in doubt.
+    // The other member has not replied, and may be in doubt.
     assert_eq!(proposal.members, one.members);
     assert_eq!(proposal.unacknowledged, one.members);
     let with_reader = InquiredRequest {
@@ -236,7 +236,7 @@ fn member_reports_decide_a_lost_clusters_transaction() {
     // Columns: the votes of a, b and c; the members that have inquired; whether the decision is Commit (`None`: no decision).
     let cases = [
         ([&in_doubt, &old, &committed], "", Some(true)),
-        // `a` only read, and has forgotten its vote. `c` has committed, but another of its processes may still inquire.
+        // `a` is read-only, and has forgotten its vote. `c` has committed, but another of its processes may still inquire.
         ([&no, &in_doubt, &committed], "b", Some(true)),
         ([&no, &in_doubt, &committed], "bc", Some(true)),
         ([&no, &read_only, &committed], "c", Some(true)),
@@ -290,7 +290,7 @@ fn member_reports_decide_a_lost_clusters_transaction() {
         });
         let decided = checked.ok().map(|()| proposal.decision.is_commit());
         assert_eq!(decided, expected, "{votes:?}");
-        // A member that only read would refuse a Commit.
+        // A read-only member would refuse a Commit.
         let mut refusing = names.iter().zip(votes).filter(|(_, vote)| **vote == no);
         assert!(!refusing.any(|(name, _)| proposal.unacknowledged.contains(name)));
     }
