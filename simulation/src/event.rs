@@ -32,7 +32,7 @@ pub(crate) enum Conclusion {
     /// Timed out after every attempt was refused. The last refusal was for an id that is ahead of cluster time, perhaps by days. An earlier
     /// call may have started the transaction.
     Premature,
-    /// Expired: the outcome is unknown and will stay so.
+    /// The id has expired: the outcome is permanently unknown.
     Expired,
     Undecided,
     Unknown,
@@ -52,7 +52,7 @@ pub(crate) enum Event<'a> {
         node: Node,
         incarnation: u32,
     },
-    /// The participant takes its data for an old copy, and stops.
+    /// The participant concludes that its data is an old copy, and stops.
     Outdated {
         node: Node,
     },
@@ -255,7 +255,7 @@ pub(crate) enum Event<'a> {
     TableDiverged {
         node: Node,
     },
-    /// Something is unfinished long after the faults have stopped.
+    /// Work is unfinished long after the faults have stopped.
     Stuck {
         what: String,
     },

@@ -77,7 +77,7 @@ impl World {
         self.attempt(node_index);
     }
 
-    /// Which earlier call may have started the transaction, as far as the client library can tell. The library knows whether the
+    /// The earlier call that may have started the transaction, from the client library's point of view. The library knows whether the
     /// application has just generated the id.
     fn earlier_call(&self, kind: &RequestKind, id: Option<TransactionId>) -> EarlierCall {
         let is_new = id.is_none() || self.initiators.iter().all(|other| other.id != id);

@@ -94,7 +94,7 @@ pub(crate) enum RefusalReason {
 }
 
 impl RefusalReason {
-    /// Whether a retry is pointless.
+    /// Whether the refusal is permanent, so that a retry cannot succeed.
     pub(crate) const fn is_final(self) -> bool {
         matches!(
             self,

@@ -15,7 +15,7 @@ use crate::schedule::Time;
 pub struct BrokenInvariant {
     /// The name of the invariant that does not hold.
     pub invariant: &'static str,
-    /// What was observed that breaks the invariant.
+    /// A description of the violation.
     pub what: String,
     /// The event, as in the transcript.
     pub event: String,

@@ -111,7 +111,7 @@ impl World {
         }
     }
 
-    /// Answers the callers of a run once it has an answer. A caller whose request differs from the run's is answered from the table.
+    /// Answers the callers of a run once it has an answer. A caller with a different request gets the answer from the table.
     fn answer_run(&mut self, node_index: usize, id: TransactionId, answer: Option<CoordinatorReply>) {
         let node = &mut self.coordinators[node_index];
         let record = node.replica.table.records().get(&id).cloned();

@@ -1,4 +1,4 @@
-//! While every node follows the rules, no message is treated as a violation, whatever the network does with it.
+//! No network fault makes a node treat a message as a violation, as long as every node follows the rules.
 
 use super::{History, Invariant, Verdict};
 use crate::event::Event;

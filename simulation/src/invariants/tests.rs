@@ -164,7 +164,7 @@ impl Feed {
         self.history.promised.insert((at, t(5)), prepared());
     }
 
-    /// `p1` sends this vote. If `has_promised`, its promise is put on disk first.
+    /// Makes `p1` send this vote. If `has_promised`, its promise is made durable first.
     fn sees_vote(&mut self, vote: &Vote, has_promised: bool) -> Option<&'static str> {
         if has_promised {
             self.store_promise(0);

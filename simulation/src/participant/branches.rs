@@ -1,4 +1,4 @@
-//! Gives each branch its inputs sequentially.
+//! Passes inputs to each branch sequentially.
 
 use std::time::Duration;
 

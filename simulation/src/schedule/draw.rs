@@ -168,7 +168,7 @@ fn draw_transaction(
             false => at_ms.saturating_sub(apart),
         };
         let moves = match rng.permille(500) {
-            // Without TLS the cluster can tell clients apart only by their requests, so the other client uses an amount that is never
+            // Without TLS the cluster can distinguish clients only by their requests, so the other client uses an amount that is never
             // drawn.
             _ if certified_permille < 1_000 => vec![(0, Move::By(-9)), (1, Move::By(9))],
             true => moves.clone(),

@@ -20,7 +20,7 @@ pub(crate) type Time = u64;
 /// One millisecond.
 pub(crate) const MS: Time = 1000;
 
-/// Everything on which a run depends.
+/// All inputs of a run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Schedule {
     /// The seed of draws during the run, mostly of delays.

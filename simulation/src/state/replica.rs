@@ -68,8 +68,8 @@ pub(crate) struct LeaderState {
     pub(crate) barriers: Vec<Barrier>,
 }
 
-/// A read barrier: completes once a quorum has confirmed that this node was still the leader after the request arrived, and everything
-/// committed by then is applied here.
+/// A read barrier: completes once a quorum has confirmed that this node was still the leader after the request arrived, and this node has
+/// applied all entries that were committed by then.
 #[derive(Clone, Debug)]
 pub(crate) struct Barrier {
     pub(crate) round: u64,

@@ -13,7 +13,7 @@ use crate::node::Node;
 use crate::schedule::{MS, Move, RequestKind, Time, Work};
 use crate::state::{Coordinator, Initiator};
 
-/// How often the final phase checks whether everything has finished.
+/// Interval at which the final phase checks whether all work has finished.
 const POLL_INTERVAL: Time = 250 * MS;
 /// The time limit for the old transactions to finish. It covers the longest timeout of an initiator, plus the time for cluster time to
 /// catch up with an id that is ahead of it, because no leader takes over such a transaction before then.
@@ -59,8 +59,8 @@ impl World {
         self.observer.record_event(&Event::Stuck { what });
     }
 
-    /// Called when no activity is left. Starts the next step of the final phase, and describes what that step waits for. Returns `None` if
-    /// all steps are done.
+    /// Called when no activity is left. Starts the next step of the final phase, and describes the condition that the step waits for.
+    /// Returns `None` if all steps are done.
     fn start_next_final_step(&mut self) -> Option<String> {
         // A refused retry does not reveal the outcome of an earlier, unanswered attempt, so some initiators retry more than once.
         if self.initiators.iter().any(Initiator::lacks_outcome) {

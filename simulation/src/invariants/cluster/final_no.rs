@@ -1,4 +1,4 @@
-//! R4: once the leader has received a No, that vote is final, whatever the same member voted before.
+//! R4: once the leader has received a No, that vote is final, regardless of the same member's earlier votes.
 
 use std::collections::BTreeSet;
 

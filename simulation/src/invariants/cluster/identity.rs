@@ -30,7 +30,7 @@ impl Invariant for Identity {
                 Ok(())
             }
             Event::Outdated { node } if !self.replaced_disks.contains(node) => {
-                Err("the only copy of the participant's data is taken for an old one".to_owned())
+                Err("the only copy of the participant's data was refused as outdated".to_owned())
             }
             Event::Applied {
                 entry,

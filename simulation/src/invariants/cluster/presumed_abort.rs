@@ -1,4 +1,4 @@
-//! R5: "no record" is never an answer. An inquiry gets Abort only if the table records the abort, or the transaction is closed.
+//! R5: a missing record is not enough for an Abort. An inquiry gets Abort only if the table records the abort, or the id is closed.
 
 use unanimo_core::TransactionId;
 

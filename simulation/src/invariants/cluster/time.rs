@@ -1,4 +1,4 @@
-//! R8: cluster time runs at most slightly faster than real time, whatever the wall clocks show.
+//! R8: cluster time runs at most slightly faster than real time, regardless of the wall clocks.
 
 use unanimo_core::Timestamp;
 use unanimo_core::table::Command;

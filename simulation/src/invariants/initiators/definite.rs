@@ -14,12 +14,12 @@ use crate::message::{CoordinatorReply, CoordinatorRequest, Message, RefusalReaso
 use crate::node::Node;
 use crate::schedule::Time;
 
-/// What an initiator knows about its request.
+/// An initiator's knowledge of its request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum RequestState {
     /// The request may have been started, or may still be.
     Open,
-    /// An earlier outcome was unknown, or a call arrived twice: the answer to one copy says nothing about its duplicate.
+    /// An earlier outcome was unknown, or a call arrived twice: the answer to one copy does not cover its duplicate.
     Uncertain,
     /// The call ended definitely, without having started the request.
     Refused,

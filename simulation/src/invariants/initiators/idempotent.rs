@@ -1,4 +1,4 @@
-//! R12: a key stays bound to one transaction until that transaction is closed. Until then, retries of its request are no mismatch.
+//! R12: a key stays bound to one transaction until that transaction is closed. Until then, no retry of its request gets a mismatch.
 
 use std::collections::BTreeMap;
 
