@@ -183,7 +183,7 @@ impl<'a> RetryState<'a> {
             waited,
             last_error,
         };
-        // With the planted bug M21 (a missing reply counts as an abort), stops here: a retry would find the outcome and hide the bug.
+        // The planted bug M21 (a missing reply counts as an abort) stops here, because a retry would find the outcome and hide the bug.
         if mutants::is_on(Mutant::M21) && may_have_started {
             return Err(no_answer(ErrorReason::NoLeader));
         }
@@ -230,7 +230,7 @@ impl<'a> RetryState<'a> {
     }
 }
 
-/// Whether the error suggests that the node is cut off from its peers. `until` is the attempt's deadline.
+/// Whether the error suggests that the node is partitioned from its peers. `until` is the attempt's deadline.
 fn suggests_another_node(error: &Status, until: Instant) -> bool {
     match unanimo_proto::reason_of(error) {
         Some(reason) => reason == ErrorReason::NoLeader,
@@ -239,7 +239,7 @@ fn suggests_another_node(error: &Status, until: Instant) -> bool {
     }
 }
 
-/// Whether the error proves that the attempt had no effect. Any other error leaves that unknown.
+/// Whether the error is definite: it proves that the attempt had no effect. Any other error leaves that unknown.
 fn started_nothing(error: &Status) -> bool {
     unanimo_proto::reason_of(error).is_some_and(ErrorReason::is_deferral)
         || never_processed(error)

@@ -1,5 +1,5 @@
-//! Checks of requests and replies. A request that is too large is refused before it is sent. A reply that is malformed, or is about another
-//! cluster or transaction, is never taken for an answer.
+//! Checks of requests and replies. The client refuses an oversized request before sending it. It never accepts a reply as an answer if the
+//! reply is malformed, or is about another cluster or transaction.
 
 use tonic::Status;
 use unanimo_core::{ClusterId, Limits, TransactionId};

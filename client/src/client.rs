@@ -126,8 +126,8 @@ impl Client {
     }
 
     /// A new transaction id, from the local clock and random bits. A [`submit`](Self::submit) within five seconds assumes that it is the
-    /// only call with this id. If another call submits the id before that one has returned, the transaction may commit
-    /// despite a definite error.
+    /// only call with this id. If another call submits the id before that `submit` has returned, the transaction may commit despite a
+    /// definite error.
     pub fn new_transaction(&self) -> TransactionId {
         NEW_IDS.make()
     }
@@ -142,7 +142,7 @@ impl Client {
     /// [unknown](SubmitError::Unknown).
     ///
     /// There is no read-your-writes guarantee: participants apply the decision after this call returns, usually within milliseconds, and an
-    /// unreachable participant applies it when it is back. Until then the transaction's locks are held.
+    /// unreachable participant applies it once it is reachable again. Until then the transaction's locks are held.
     pub async fn submit(
         &self,
         transaction: TransactionId,

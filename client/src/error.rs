@@ -21,9 +21,9 @@ pub enum ClientError {
 /// Why `submit` has no outcome.
 #[derive(Debug, Error)]
 pub enum SubmitError {
-    /// Either the request was refused permanently and started nothing, or this was the first call with its id and every attempt before the
-    /// timeout found a coordinator that was unreachable or refused it temporarily ([`ErrorReason::NoLeader`]). Definite for *this call*: it
-    /// had no effect and will have none.
+    /// Either the cluster refused the request permanently without starting it, or this was the first call with its id and no coordinator
+    /// accepted it before the timeout: each was unreachable or refused it temporarily ([`ErrorReason::NoLeader`]). Definite for *this
+    /// call*: it had no effect and will have none.
     ///
     /// It proves nothing about an earlier call with the same id or key that ended in [`Unknown`](Self::Unknown) or
     /// [`KeyUnknown`](Self::KeyUnknown). That earlier call may still commit, because its prepared members inquire about the decision. For
@@ -197,7 +197,7 @@ pub enum Doom {
     /// An operation failed at a participant, or its outcome there is unknown.
     #[error("an operation at participant {participant} failed, or its outcome is unknown")]
     Refused {
-        /// Where the operation was sent.
+        /// The participant to which the operation was sent.
         participant: ParticipantId,
     },
     /// A call ended without a reply, so it is unknown whether its service has joined.
@@ -208,14 +208,14 @@ pub enum Doom {
         /// The error of the call.
         last_error: String,
     },
-    /// A reply had no valid branch report, the header in which a participant says whether it has joined. The call was refused or timed
+    /// A reply had no valid branch report, the header in which a participant reports whether it has joined. The call was refused or timed
     /// out before it joined, the service is not a participant, or a proxy answered.
     #[error(
         "a reply has no valid branch report ({problem}): the call was refused or timed out before it joined, the service is \
          not a participant, or a proxy answered"
     )]
     Unreported {
-        /// What is wrong with the branch report.
+        /// The defect in the branch report.
         problem: String,
     },
     /// A participant restarted after it had joined, and lost its work; or a call reached another of its processes.

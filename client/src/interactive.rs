@@ -179,7 +179,7 @@ impl InteractiveTransaction {
             }
             progress.branches.keys().cloned().collect()
         };
-        // An immediate abort would race with a commit that a coordinator has received. After the deadline none is needed.
+        // An immediate abort would race with a commit that a coordinator has received. After the deadline no abort is needed.
         let remaining = self.shared.ends.saturating_duration_since(Instant::now());
         self.abort_delay = (timeout < remaining).then_some(timeout);
         let committed = self
@@ -190,7 +190,7 @@ impl InteractiveTransaction {
         committed
     }
 
-    /// Aborts the transaction. The participants release their work. A participant that no reply has named is unknown to the client, and
+    /// Aborts the transaction. The participants release their work. A participant that appears in no reply is unknown to the client, and
     /// releases its work at the deadline. Returns the decision, which is Commit only if another process has committed the same id.
     ///
     /// # Errors
@@ -305,7 +305,7 @@ impl Progress {
         });
     }
 
-    /// Dooms the transaction if a participant's hold has expired, because that participant has released its work.
+    /// Marks the transaction as abort-only if a participant's hold has expired, because that participant has released its work.
     fn check_holds(&mut self) {
         let expired = self
             .earliest_hold

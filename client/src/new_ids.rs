@@ -1,4 +1,4 @@
-//! Transaction ids that this process has just made.
+//! Tracks the transaction ids that this process has recently generated.
 //!
 //! If the cluster refuses an id as expired, an earlier call may have committed the transaction. A new id cannot have had an earlier call,
 //! so the same refusal then means that the clock of this machine is wrong.
@@ -16,10 +16,10 @@ const CAPACITY: usize = 1024;
 /// How long an id counts as new; after that, another process may have submitted it. Much shorter than any retention window.
 const NEW_ID_TTL: Duration = Duration::from_secs(5);
 
-/// How far an id may be ahead of the clock, so that ids keep their order through a small correction.
+/// How far an id may be ahead of the clock. The allowance keeps ids ordered across a small clock correction.
 const MAX_LEAD: Duration = Duration::from_secs(1);
 
-/// Shared by all clients of the process, because one client may make an id and another submit it.
+/// Shared by all clients of the process, because one client may generate an id and another submit it.
 pub(crate) static NEW_IDS: NewIds = NewIds(Mutex::new(VecDeque::new()));
 
 pub(crate) struct NewIds(Mutex<VecDeque<(TransactionId, Instant)>>);
@@ -56,7 +56,8 @@ pub(crate) fn new_id() -> TransactionId {
     }
 }
 
-/// `uuid` never lowers its timestamps. After the correction of a clock that was ahead, the cluster would refuse every id as premature.
+/// Resets a timestamp that is more than `MAX_LEAD` ahead of the clock. `uuid` never lowers its timestamps, so after the correction of a
+/// clock that was ahead, the cluster would otherwise refuse every id as premature.
 fn limit_lead(id: TransactionId, now: Timestamp) -> TransactionId {
     match id.timestamp().since(now) > MAX_LEAD {
         true => TransactionId::new(now, id.as_u128()),

@@ -1,4 +1,4 @@
-//! The coordinator nodes, and which one to call next.
+//! The coordinator nodes, with failover between them.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,4 +1,4 @@
-//! Which node to call next, shared by all calls of a client.
+//! The preferred node, shared by all calls of a client. Failovers and leader hints change it.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -126,7 +126,7 @@ impl RetryFailure {
         }
     }
 
-    /// What the failure proves about a transaction that the call may have started.
+    /// The conclusion from this failure about a transaction that the call may have started.
     pub(crate) fn call_end(&self, earlier: EarlierCall) -> CallEnd {
         match self {
             Self::Refused {

@@ -342,7 +342,7 @@ async fn the_client_fails_over_from_a_node_that_is_down() {
 #[tokio::test]
 async fn cancelled_calls_fail_over_from_a_frozen_node() {
     let (_coordinator, address) = ScriptedCoordinator::start([Answer::Decide(Decision::Commit)]).await;
-    // The kernel accepts connections, and nothing reads from them.
+    // The kernel accepts connections, but no task reads from them.
     let frozen = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let addresses = [frozen.local_addr().unwrap().to_string(), address];
     let options = ClientOptions::new("test".parse().unwrap(), addresses.iter().map(String::as_str));
@@ -386,7 +386,7 @@ async fn after_a_timeout_the_outcome_is_unknown_and_never_an_abort() {
 #[tokio::test]
 async fn a_refusal_is_definite_unless_an_earlier_attempt_may_have_started_the_transaction() {
     let refuse = || Answer::Fail(refusal(ErrorReason::UnknownParticipant, "who is a?"));
-    // Without a leader, or at a node that is down, nothing was started.
+    // A refusal for lack of a leader is definite, and so is a call to a node that is down.
     let (_one, address) = ScriptedCoordinator::start([no_leader(), refuse()]).await;
     let (_port, gone) = closed_port();
     let (_, result) = submit(&client(&[&gone, &address, &address]), TIMEOUT).await;
@@ -409,7 +409,7 @@ async fn a_forgotten_transaction_may_have_committed() {
         let script = || before.as_ref().map(|_| Answer::Fail(Status::internal("proxy")));
         let (_coordinator, address) =
             ScriptedCoordinator::start(script().into_iter().chain([expired()])).await;
-        // Another process has made the id, and may have submitted it.
+        // Another process has generated the id, and may have submitted it.
         let transaction: TransactionId = "018bcfe5-687b-7fff-bfff-000000000001".parse().unwrap();
         let branches = vec![("a".parse().unwrap(), Operation::new("x"))];
         let submitted = client(&[&address]).submit(transaction, branches, TIMEOUT).await;
@@ -431,7 +431,7 @@ async fn a_forgotten_transaction_may_have_committed() {
 async fn a_new_id_with_a_refused_timestamp_had_no_effect_and_the_error_names_the_clock() {
     for reason in [ErrorReason::Expired, ErrorReason::Premature] {
         let refused =
-            || std::iter::repeat_with(move || Answer::Fail(refusal(reason, "not in its time"))).take(MANY);
+            || std::iter::repeat_with(move || Answer::Fail(refusal(reason, "id out of range"))).take(MANY);
         let (_coordinator, address) = ScriptedCoordinator::start(refused()).await;
         let client = client(&[&address]);
         let (_, submitted) = before_timeout(async || submit(&client, SHORT_TIMEOUT).await).await;
@@ -445,7 +445,7 @@ async fn a_new_id_with_a_refused_timestamp_had_no_effect_and_the_error_names_the
             );
             let text = error.to_string();
             assert!(
-                text.contains("clock of this machine is wrong") && text.contains("not in its time"),
+                text.contains("clock of this machine is wrong") && text.contains("id out of range"),
                 "{text}"
             );
         }
@@ -865,7 +865,7 @@ async fn an_answer_clears_a_recorded_tls_failure() {
 async fn a_query_reports_the_refusal_of_its_retry() {
     let (_coordinator, address) = ScriptedCoordinator::start([
         Answer::Fail(Status::internal("proxy")),
-        Answer::Fail(refusal(ErrorReason::WrongCluster, "this is another one")),
+        Answer::Fail(refusal(ErrorReason::WrongCluster, "wrong cluster name")),
     ])
     .await;
     let client = client(&[&address]);
@@ -1112,7 +1112,7 @@ async fn a_client_behind_a_load_balancer_leaves_a_node_without_a_leader_and_its_
 
 #[tokio::test]
 async fn a_client_behind_a_load_balancer_leaves_a_node_of_another_cluster() {
-    let refuse = || Answer::Fail(refusal(ErrorReason::WrongCluster, "this is another one"));
+    let refuse = || Answer::Fail(refusal(ErrorReason::WrongCluster, "wrong cluster name"));
     let (_foreign, first) = ScriptedCoordinator::start(std::iter::repeat_with(refuse).take(MANY)).await;
     let (_leader, later) = ScriptedCoordinator::start([Answer::Decide(Decision::Commit)]).await;
     let (client, _) = balanced_client(&first, Some(&later), TIMEOUT).await;
@@ -1125,7 +1125,7 @@ async fn a_client_behind_a_load_balancer_leaves_a_node_of_another_cluster() {
 async fn submit_until_decided(client: &Client) {
     let decided = async {
         while let (_, Err(error)) = submit(client, TIMEOUT).await {
-            assert!(error.to_string().contains("this is another one"), "{error}");
+            assert!(error.to_string().contains("wrong cluster name"), "{error}");
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     };
@@ -1135,7 +1135,7 @@ async fn submit_until_decided(client: &Client) {
 #[tokio::test]
 async fn a_client_with_several_addresses_replaces_a_misdirected_connection() {
     for error in [
-        refusal(ErrorReason::WrongCluster, "this is another one"),
+        refusal(ErrorReason::WrongCluster, "wrong cluster name"),
         Status::unimplemented("another service"),
     ] {
         let refusals = std::iter::repeat_with(|| Answer::Fail(error.clone())).take(MANY);
