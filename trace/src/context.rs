@@ -12,7 +12,7 @@ const STATE: &str = "tracestate";
 
 /// Bytes of a `traceparent` of version 00. Later versions begin with the same fields.
 const PARENT_BYTES: usize = 55;
-/// The flag that says that the caller records the trace. From headers of later versions the parser keeps only this flag.
+/// The sampled flag: the caller records the trace. From headers of later versions the parser keeps only this flag.
 const SAMPLED: u8 = 1;
 
 /// Maximum entries of a `tracestate`.

@@ -9,7 +9,7 @@ const WINDOW: Duration = Duration::from_secs(10);
 /// Maximum number of warnings in each window.
 const WARNINGS: u32 = 10;
 
-/// Decides which failures are logged.
+/// Rate limiter for warnings about failures.
 #[derive(Debug, Default)]
 pub struct FailureLog(Mutex<WarningWindow>);
 
@@ -31,7 +31,7 @@ impl FailureLog {
         }))
     }
 
-    /// Counts a failure. If it is to be logged, returns how many were omitted since the last warning.
+    /// Counts a failure. If the caller should log it, returns the number of failures omitted since the last warning.
     pub fn admit(&self) -> Option<u64> {
         let now = Instant::now();
         let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
