@@ -16,7 +16,7 @@ use crate::resource_manager::{EndedTransactions, ResourceCalls};
 use crate::statistics::Counters;
 use crate::storage::Store;
 
-/// Interval of the scan for timed-out callers. A timeout may fire this much too late.
+/// Interval of the scan for timed-out callers. A timeout may fire late by up to this interval.
 const EXPIRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Throttle: the delay after each check of the journal, in multiples of the check's duration. The check may be slow, because no caller

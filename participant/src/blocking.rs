@@ -1,4 +1,4 @@
-//! Blocking work of the participant. A panic in it reaches the caller.
+//! Blocking work of the participant. A panic in that work propagates to the caller.
 
 use crate::DiskExecutor;
 

@@ -16,7 +16,8 @@ use crate::{ParticipantOptions, ResourceError};
 /// Time without a successful heartbeat after which the process reports that it is not ready.
 const READINESS_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Interval of the warnings while another process has this one's address. A dead predecessor stays listed for a shorter time.
+/// Interval of the warnings while another process has the address of this process. It exceeds the time for which a dead predecessor stays
+/// listed.
 const ADDRESS_CONFLICT_INTERVAL: Duration = Duration::from_secs(15);
 
 pub(crate) struct Heartbeats {
@@ -25,7 +26,7 @@ pub(crate) struct Heartbeats {
     supervisor: Arc<CallSupervisor>,
     branches: Arc<Branches>,
     lifecycle: Arc<Lifecycle>,
-    /// Locked during each heartbeat, so that none reaches the database after the process has left.
+    /// Locked during each heartbeat, so that no heartbeat reaches the database after the process has left.
     status: tokio::sync::Mutex<HeartbeatStatus>,
     /// The callers that wait for the next heartbeat.
     waiters: Mutex<Vec<oneshot::Sender<SharedState>>>,
@@ -90,7 +91,7 @@ impl Heartbeats {
         self.address_registered.notify_one();
     }
 
-    /// Removes this process from those that share the journal. If that fails, the others remove it later.
+    /// Removes this process from those that share the journal. If that fails, the other processes remove it later.
     pub(crate) async fn leave(&self) {
         *self.status.lock().await = HeartbeatStatus::Ended;
         let call = async { self.shared.journal.leave().await };
@@ -166,9 +167,9 @@ impl Heartbeats {
         }
     }
 
-    /// A separate loop, because a heartbeat may hang for longer than the timeout.
+    /// Reports readiness in a separate loop, because a heartbeat may hang for longer than the timeout.
     async fn report_readiness(&self) {
-        // Otherwise a rolling deployment could stop all processes whose addresses the cluster knows.
+        // Waits for the registration. Otherwise a rolling deployment could stop all processes whose addresses the cluster knows.
         self.address_registered.notified().await;
         loop {
             let succeeded = timeout(READINESS_TIMEOUT, self.succeeded.notified()).await;

@@ -100,7 +100,7 @@
 //!
 //! The state machine of a branch is [`unanimo_core::Branch`]; this crate gives it inputs, and executes its effects in order. A
 //! branch in flight is in memory and in the journal. A finished one moves to the branch table, in batches, once its record is
-//! durable; replay restores whatever the table loses in a crash. A bookmark in the table lets a start skip the part of the
+//! durable; replay restores the entries that the table loses in a crash. A bookmark in the table lets a start skip the part of the
 //! journal that the table covers; `participant/README.md` shows why that loses no prepared branch.
 //!
 //! Coordinators send the watermark below which transactions are closed (R7). In the background the participant makes it

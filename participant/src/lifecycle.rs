@@ -278,7 +278,7 @@ impl StartGuard {
         Self(Some(Arc::clone(lifecycle)))
     }
 
-    /// Disarms the guard after a successful start. From then on, stopping the participant is up to the caller.
+    /// Disarms the guard after a successful start. From then on, the caller is responsible for stopping the participant.
     pub(crate) fn disarm(mut self) {
         self.0 = None;
     }

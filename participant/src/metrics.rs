@@ -206,7 +206,7 @@ impl Metrics {
             this.bad_contexts(kind).absolute(0);
         }
         for call in [Call::Prepare, Call::Commit, Call::Abort] {
-            // These reasons are for alarms; the others appear with their first event.
+            // Alarms use these reasons; the counters of the other reasons appear with their first event.
             for reason in [ErrorReason::Violation, ErrorReason::WrongCluster] {
                 this.refusals(call, reason).absolute(0);
             }

@@ -42,9 +42,9 @@ pub struct ParticipantOptions {
     /// Maximum read-only branches in memory. Each is remembered until some seconds after its deadline. Above the maximum, those with the
     /// oldest deadlines are dropped first, which is safe (R4). Default 4096.
     pub read_only_remembered: usize,
-    /// Maximum time for which the work of an interactive transaction is held before the vote, whatever its context requests. Default 5
-    /// minutes: the initiator may be waiting for a person, but other transactions wait for the holds. If this limit is shorter than the
-    /// time that the context requests, the reply tells the initiator.
+    /// Maximum time for which the work of an interactive transaction is held before the vote, regardless of the time that its context
+    /// requests. Default 5 minutes: the initiator may be waiting for a person, but other transactions wait for the holds. If this limit is
+    /// shorter than the requested time, the reply reports the limit to the initiator.
     pub joined_for_at_most: Duration,
     /// Time in doubt after which a branch inquires about its decision. Default 300 ms: many times the duration of a healthy transaction,
     /// and less than an election.
@@ -52,8 +52,8 @@ pub struct ParticipantOptions {
     /// Maximum branches in one inquiry, 1024 at most. Default 256, which fills half of the largest message if each transaction has 64
     /// members.
     pub inquiry_batch: usize,
-    /// Maximum backoff between two rounds of inquiry. Default 500 ms: it bounds the delay in finding a new leader, and a round costs few
-    /// calls.
+    /// Maximum backoff between two rounds of inquiry. Default 500 ms: it bounds the delay in finding a new leader, and a round needs only a
+    /// few calls.
     pub inquiry_pause_max: Duration,
     /// Maximum backoff after `Unavailable` from the resource manager, and between two attempts to register. A registered participant checks
     /// its registration at intervals of 30 times this value, and at least 50 ms. Default 1 s.
@@ -67,9 +67,9 @@ pub struct ParticipantOptions {
     /// Minimum pause between two rounds that forget closed transactions, each of which forces one record to
     /// disk. Default 1 s.
     pub forget_pause: Duration,
-    /// Shutdown timeout: how long a shutdown waits for the decisions of branches in doubt, again for running calls of the resource
-    /// manager, and again for the application's own methods; half as long to advance the [`Binding`](crate::Binding). Default 5 s;
-    /// recovery finishes the rest.
+    /// Shutdown timeout. It applies separately to three waits: for the decisions of branches in doubt, for running calls of the resource
+    /// manager, and for the application's own methods. Advancing the [`Binding`](crate::Binding) gets half of it. Default 5 s; recovery
+    /// finishes the remaining work.
     pub shutdown_patience: Duration,
     /// Linger of commits that answer [`Durable::AfterSync`](crate::Durable::AfterSync): how long a commit may wait for others to share its
     /// `sync`. The commit's holds may last until that `sync`. Default 300 ms: the linger delays only the acknowledgement, not the
@@ -81,8 +81,8 @@ pub struct ParticipantOptions {
     pub calls_at_once: bool,
     /// Size of a journal segment in bytes. Default 64 MiB.
     pub segment_bytes: u64,
-    /// Finished branches between two checkpoints of the branch table. A checkpoint only shortens the rebuild
-    /// after a crash, because the journal has everything. Default 16 384.
+    /// Finished branches between two checkpoints of the branch table. A checkpoint only shortens the rebuild after a crash, because the
+    /// journal has all the data. Default 16 384.
     pub checkpoint_after: usize,
 }
 
@@ -183,6 +183,6 @@ pub struct Parts {
     /// Random bits of the generation. They distinguish this start from one on a copy of the same data (R11); if both starts have the same
     /// bits, the cluster cannot tell them apart.
     pub random: u32,
-    /// How the journal's writer runs.
+    /// The executor that runs the journal's writer.
     pub writing: DiskExecutor,
 }

@@ -28,14 +28,14 @@ use crate::shared_journal::SharedState;
 /// Maximum number of cached channels. A full cache is cleared, because some channels lead to processes that have died.
 const MAX_CHANNELS: usize = 256;
 
-/// Timeout of a query for a branch. The caller retries with a new list of processes, because this one may have died.
+/// Timeout of a query for a branch. The caller retries with a new list of processes, because the queried process may have died.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Whether another process has received a decision that it has not finished applying.
 pub(crate) enum UnappliedDecision {
-    /// No process has one, and all refuse further messages of the lost cluster.
+    /// No process has such a decision, and all processes refuse further messages of the lost cluster.
     None,
-    /// The process at this address is applying one.
+    /// The process at this address is applying such a decision.
     At(String),
     /// A process has not answered conclusively, or may be unlisted.
     Unknown,
@@ -171,7 +171,8 @@ impl Peers {
             .note_heartbeat(state.witness.generation, &state.addresses, own_address);
     }
 
-    /// Asks all other processes for a lost cluster's decision. Each answers only once it has adopted the same cluster as this one.
+    /// Asks all other processes for a lost cluster's decision. Each process answers only once it has adopted the same cluster as this
+    /// process.
     pub(crate) async fn find_decision(&self, transaction: TransactionId) -> UnappliedDecision {
         let Some(addresses) = self.list().complete() else {
             if let Some(omitted) = self.failures.admit() {
@@ -225,7 +226,7 @@ impl Peers {
         Ok(reply.into_inner().branch.unwrap_or_default().state())
     }
 
-    /// A request that a process refuses if it belongs to another cluster than this one.
+    /// Builds a request with this process's cluster identity, so that a process of another cluster refuses it.
     fn request<M>(&self, message: M) -> Request<M> {
         let mut request = Request::new(message);
         if let Some(identity) = self.identity.known() {

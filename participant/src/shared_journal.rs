@@ -1,7 +1,7 @@
 //! A journal that several identical processes of one participant share, in the database of their service.
 //!
-//! Database adapters implement the journal, and must also be able to commit or roll back what another process has prepared. Calls are
-//! retried after [`ResourceError::Unavailable`], except `promise`, `lock`, `unlock` and `leave`.
+//! Database adapters implement the journal, and must also be able to commit or roll back a transaction that another process has prepared.
+//! Calls are retried after [`ResourceError::Unavailable`], except `promise`, `lock`, `unlock` and `leave`.
 
 use std::future::ready;
 use std::pin::Pin;
@@ -135,7 +135,7 @@ pub enum Promise {
     Elsewhere,
 }
 
-/// The answer to [`SharedJournal::find`]: what is known of a transaction.
+/// The answer to [`SharedJournal::find`]: the known state of a transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Lookup {
     /// The transaction has no promise, and no process works on it.

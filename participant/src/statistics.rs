@@ -72,8 +72,8 @@ pub struct Statistics {
 
 /// A histogram of times in doubt, with a resolution of one millisecond and two significant digits.
 ///
-/// Measured by the wall clock, because a branch may stay in doubt across a restart. A clock that jumps distorts the times, and nothing else
-/// (R8).
+/// Measured by the wall clock, because a branch may stay in doubt across a restart. A clock jump distorts these times, but has no other
+/// effect (R8).
 #[derive(Clone, Debug)]
 pub struct InDoubtTimes {
     milliseconds: Histogram<u64>,

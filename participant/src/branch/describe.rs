@@ -10,7 +10,7 @@ use super::entry::Entry;
 use super::registry::Branches;
 use crate::resource_manager::{LockHolder, ResourceCalls, StuckBranches, StuckCall};
 
-/// The state of a branch, and what it waits for.
+/// The state of a branch, and the event that it waits for.
 pub(super) async fn describe(
     branches: &Branches,
     calls: &ResourceCalls,

@@ -24,7 +24,7 @@ pub(crate) struct Entry {
     pub(crate) branch: Branch,
     /// Generation and position of its Prepared record, if this process knows them.
     pub(crate) promised_at: Option<Witness>,
-    /// With a shared journal: the only cluster whose decision on the promise another process may be applying.
+    /// With a shared journal: the only cluster whose decision for this promise another process may be applying.
     pub(crate) promised_to: Option<ClusterIdentity>,
     /// The sync of the shared journal that covers its commit, if this process has performed that sync.
     pub(crate) synced_at: Option<Witness>,
@@ -60,7 +60,7 @@ pub(crate) struct CallTask {
 pub(super) struct PendingDecision {
     pub(super) call: StuckCall,
     pub(super) redo: Bytes,
-    /// The record to write once it is applied.
+    /// The record to write once the decision is applied.
     pub(super) end: Record,
 }
 
@@ -99,7 +99,7 @@ impl Entry {
         }
     }
 
-    /// How long the running call of the resource manager has taken. Zero if none runs in its own task.
+    /// The elapsed time of the running call of the resource manager. Zero if no call runs in its own task.
     pub(super) fn call_duration(&self) -> Duration {
         let running = self.call.as_ref().filter(|call| !call.task.is_finished());
         running.map_or(Duration::ZERO, |call| call.begun.elapsed())
@@ -173,7 +173,7 @@ impl Entry {
         }
     }
 
-    /// Refuses callers whose timeout has passed. True if others still wait.
+    /// Refuses callers whose timeout has passed. True if other callers still wait.
     pub(crate) fn expire_waiters(&mut self, now: Instant) -> bool {
         expire_waiters(&mut self.votes, now);
         expire_waiters(&mut self.acknowledgements, now);
@@ -225,7 +225,7 @@ fn expire_waiters<A>(waiters: &mut Waiters<A>, now: Instant) {
     }
 }
 
-/// Callers that wait for the same answer. There is almost always just one.
+/// Callers that wait for the same answer. Almost always a single caller.
 pub(crate) type Waiters<A> = SmallVec<[Waiter<A>; 1]>;
 
 /// A caller that waits for the answer of a branch, with its timeout.
@@ -234,7 +234,7 @@ pub(crate) struct Waiter<A> {
     pub(crate) until: Instant,
 }
 
-/// How a caller gets its answer.
+/// The handle through which a branch sends its answer to a caller.
 pub(crate) trait ReplyHandle<A>: Send {
     /// Sends the answer. It runs under the lock of a shard, so it must neither block nor step a branch.
     fn reply(self: Box<Self>, answer: Result<A, Refusal>);
@@ -259,7 +259,7 @@ impl<A> Waiter<A> {
     }
 }
 
-/// The sender of an input to a branch, with the handle for its answer. A caller that disconnects cancels nothing.
+/// The sender of an input to a branch, with the handle for its answer. A caller's disconnect does not cancel the input.
 pub(crate) enum Requester {
     Vote(Waiter<PrepareVote>),
     Acknowledgement(Waiter<Acknowledgement>),

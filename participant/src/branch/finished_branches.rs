@@ -15,10 +15,10 @@ use crate::resource_manager::{EndedTransactions, ResourceCalls};
 use crate::storage::Store;
 use crate::{DiskExecutor, ParticipantOptions, StopReason};
 
-/// Delay after the backlog for the branch table is drained, so that the next batch can fill. Each batch wakes a blocking thread.
+/// Linger after the backlog for the branch table is drained, so that the next batch can fill. Each batch wakes a blocking thread.
 const FLUSH_DELAY: Duration = Duration::from_millis(20);
 
-/// With a lower [`unremembered`](ParticipantOptions::unremembered) there is no delay, because the backlog could reach that limit.
+/// The minimum [`unremembered`](ParticipantOptions::unremembered) for the linger. During a linger the backlog could reach a lower limit.
 const MIN_BACKLOG_LIMIT: usize = 8192;
 
 pub(crate) struct FinishedBranches {
@@ -115,7 +115,7 @@ impl FinishedBranches {
                 // Cannot fail: `branches` keeps the sender alive.
                 _ = watermark.changed() => {}
             }
-            // Transactions that are closed meanwhile share the next round.
+            // Transactions that are closed during this pause are batched into the next round.
             tokio::select! {
                 () = lifecycle.stopping() => return,
                 () = sleep(self.options.forget_pause) => {}
@@ -123,7 +123,7 @@ impl FinishedBranches {
         }
     }
 
-    /// Cancel-safe: the next round forgets the rest.
+    /// Cancel-safe: the next round forgets the remaining branches.
     async fn forget_below(&self, below: TransactionId) -> Result<(), StopReason> {
         if self.calls.close_below(below).await.is_none() {
             return Ok(());

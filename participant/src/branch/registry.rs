@@ -48,7 +48,7 @@ pub(crate) struct Branches {
     accounting: BranchAccounting,
     stuck: Arc<StuckBranches>,
     read_only: Mutex<ReadOnlyBranches>,
-    /// New branches below it are refused (R7).
+    /// New branches below this watermark are refused (R7).
     watermark: SharedWatermark,
     admission: AdmissionControl,
     effects: EffectRunner,
@@ -151,7 +151,7 @@ impl Branches {
             }
         };
         let became_read_only = !was_read_only && entry.branch.is_read_only();
-        // From here on a shutdown waits for the call.
+        // From this point, a shutdown waits for the call.
         let next_call = entry
             .next_call
             .take()
@@ -413,7 +413,7 @@ impl Branches {
         self.waiter_added.notified().await;
     }
 
-    /// Refuses callers whose timeout has passed. True if others still wait.
+    /// Refuses callers whose timeout has passed. True if other callers still wait.
     pub(crate) fn expire_waiters(&self) -> bool {
         let now = Instant::now();
         let stuck = &self.stuck;

@@ -103,7 +103,7 @@ impl SetAsideBranches {
             return;
         }
         let mut retries = self.stuck.list_shutdown_retries();
-        // A failure ends the loop, so each generation starts with a different branch, to give every branch a turn.
+        // A failure ends the loop, so each generation starts with a different branch, and no branch starves.
         let first = self.generation.starts() as usize % retries.len().max(1);
         retries.rotate_left(first);
         for transaction in retries {

@@ -113,13 +113,13 @@ impl SharedBranches {
         });
     }
 
-    /// Takes over promises whose process may have died, and decisions that were settled elsewhere. None if the participant stops.
+    /// Takes over promises whose process may have died, and decisions that were settled at another process. None if the participant stops.
     pub(crate) async fn adopt_open_promises(&self) -> Option<()> {
-        // While the database is unavailable there is nothing to take over.
+        // While the database is unavailable, this process cannot take over any promise.
         let open = async { self.shared.journal.open_promises().await };
         let open = self.supervisor.try_once("all", "open_promises", open).await?;
         for transaction in open.unwrap_or_default() {
-            // A drain waits for all branches of this process.
+            // A draining process takes over no promise, because the drain waits for all branches of this process.
             if self.lifecycle.is_draining() || self.local.has_branch(transaction, Branch::is_in_flight) {
                 continue;
             }

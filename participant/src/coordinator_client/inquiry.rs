@@ -1,4 +1,4 @@
-//! Inquires about branches in doubt, in batches, until each has its decision (R5). A timeout proves nothing (R3).
+//! Inquires about branches in doubt, in batches, until each has its decision (R5). A timeout never implies a decision (R3).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -72,9 +72,8 @@ impl Inquirer {
 
     /// Inquires about every branch that is due. True if anything was decided.
     ///
-    /// The first call that fails ends the round, because the others would most likely fail too. After each
-    /// failure the next round starts with another batch, so that a batch that always fails does not starve
-    /// the others.
+    /// The first failed call ends the round, because the remaining calls would most likely fail too. After each failure the next round
+    /// starts with another batch, so that a batch that always fails does not starve the other batches.
     async fn ask_round(&self, delay: Duration, failures: usize) -> Result<bool, CallError> {
         for transaction in self.in_doubt.take_due(delay) {
             self.branches

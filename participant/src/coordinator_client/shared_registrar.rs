@@ -199,7 +199,8 @@ impl SharedRegistrar {
         }
     }
 
-    /// All processes choose the same addresses. An omitted process still gets the Prepares for its joined work, through a relay.
+    /// The addresses to register, which all processes choose identically. An omitted process still gets the Prepares for its joined work,
+    /// because another process forwards them.
     fn addresses_to_register(&self, state: &SharedState) -> Addresses {
         let all: BTreeSet<&String> = state.addresses.iter().collect();
         let (participant, processes, limit) = (&self.options.name, all.len(), Addresses::LIMIT);

@@ -28,7 +28,7 @@ impl<T> Default for CallBatcher<T> {
 }
 
 impl<T: Copy> CallBatcher<T> {
-    /// The result of a call that began after this caller arrived: that of another caller, or else `call`. Cancel-safe.
+    /// Returns the result of a call that began after this caller arrived: another caller's call if one exists, or else `call`. Cancel-safe.
     ///
     /// # Errors
     ///

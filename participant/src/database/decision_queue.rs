@@ -55,7 +55,7 @@ impl DecisionQueue {
     ///
     /// # Errors
     ///
-    /// Earlier decisions have occupied all connections for the whole time.
+    /// Timeout: earlier decisions have occupied all connections throughout `within`.
     pub async fn admit_decision(&self, within: Duration) -> Result<SemaphorePermit<'_>, ResourceError> {
         self.admit_batch(1, within).await
     }
@@ -111,7 +111,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_reservation_waits_until_the_backlog_has_drained_or_its_deadline_has_passed() {
-        // Two connections apply two decisions a second, and eight more may wait.
+        // Two connections apply two decisions a second, and eight more decisions may wait.
         for (decisions, is_admitted, seconds) in [(10, true, 0), (11, true, 1), (16, true, 3), (40, false, 5)]
         {
             let (queue, begun) = (DecisionQueue::new(2), Instant::now());

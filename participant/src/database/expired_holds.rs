@@ -15,16 +15,16 @@ use crate::ResourceError;
 /// Maximum number of holds that one query returns, besides those whose release has failed.
 const PAGE: usize = 10_000;
 
-/// Retry budget: the failed retries after which a search skips the rest of a page. Refusals wait for the search, and thousands of holds
-/// may fail each time, as after an incompatible change of their operation.
+/// Retry budget: the number of failed retries after which a search skips the rest of a page. Refusals wait for the search, and the releases
+/// of thousands of holds may fail each time, as after an incompatible change of their operation.
 const MAX_FAILED_RETRIES: usize = 8;
 
-/// The attempts of a process to release expired holds. Each attempt is a separate task, so that a release that hangs delays the others only
-/// briefly.
+/// The attempts of a process to release expired holds. Each attempt is a separate task, so that a hanging release delays the other releases
+/// only briefly.
 pub(super) struct ExpiredHolds {
     /// The last attempt to release each hold, unless it is known to have succeeded. Locked during a search.
     attempts: Mutex<BTreeMap<HoldId, ExpiryTask>>,
-    /// Maximum attempts that run at a time.
+    /// Maximum number of concurrent attempts.
     parallel: usize,
     /// How long a search waits for the first attempt that hangs. The wait halves with each further attempt that hangs, so the total stays
     /// below twice this duration.

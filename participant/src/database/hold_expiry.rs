@@ -1,5 +1,5 @@
-//! Schedules the searches for expired holds: periodically, and after a refusal that such holds may have caused. Their releases take
-//! priority over waiting customers.
+//! Schedules the searches for expired holds: periodically, and after a refusal that such holds may have caused. Releases of expired holds
+//! take priority over waiting customers.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -67,7 +67,7 @@ impl HoldExpiry {
     ///
     /// # Errors
     ///
-    /// Earlier calls have occupied all connections for the whole time.
+    /// Timeout: earlier calls have occupied all connections throughout `within`.
     pub async fn admit_customer(&self, within: Duration) -> Result<SemaphorePermit<'_>, ResourceError> {
         let acquired = timeout(within, self.customers.acquire()).await;
         let exhausted = || ResourceError::unavailable("the connection pool for holds is exhausted");
@@ -100,8 +100,8 @@ impl HoldExpiry {
         }
     }
 
-    /// Calls `release` for each expired hold. `find` returns the oldest ones, up to a limit. Searches are serialized, so that a later one
-    /// finds nothing left to do.
+    /// Calls `release` for each expired hold. `find` returns the oldest holds, up to a limit. Searches are serialized, so that a later
+    /// search does not repeat the work of an earlier one.
     ///
     /// # Errors
     ///

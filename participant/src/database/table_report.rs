@@ -33,7 +33,7 @@ impl<E> TableReport<E> {
         self.first_refusal.is_some()
     }
 
-    /// Returns the first refusal, with the SQL of all.
+    /// Returns the first refusal, with the combined SQL of all refusals.
     pub fn finish(self) -> Result<(), E> {
         self.first_refusal.map_or(Ok(()), Err)
     }

@@ -12,7 +12,7 @@ pub struct WrongSetting {
     pub name: &'static str,
     /// The value that the server reports.
     pub value: String,
-    /// What goes wrong, and the remedy.
+    /// The consequence of the wrong value, and the remedy.
     pub remedy: String,
 }
 

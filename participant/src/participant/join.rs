@@ -17,7 +17,7 @@ impl Participant {
     ///
     /// # Errors
     ///
-    /// [`JoinError`], which says whether the transaction is unchanged.
+    /// [`JoinError`], which shows whether the transaction is unchanged.
     pub async fn join(&self, context: &Context, operation: Bytes) -> Result<(), JoinError> {
         let joined = self.try_join(context, operation).await;
         self.count_join(&joined);

@@ -17,8 +17,8 @@ impl Participant {
     /// # Errors
     ///
     /// [`StartError::ResourceManagerBehind`], [`StartError::ResourceManagerHoldsClosed`] or [`StartError::Table`], and
-    /// [`StartError::Stopped`] if the participant stopped meanwhile. No message was answered. Of several
-    /// callers one gets the cause, and the others get `Stopped`.
+    /// [`StartError::Stopped`] if the participant stopped meanwhile. No message was answered. If several callers wait, one gets the cause,
+    /// and the others get `Stopped`.
     pub async fn recover(&self) -> Result<(), StartError> {
         self.begin_recovery();
         let inner = &self.inner;

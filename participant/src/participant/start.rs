@@ -100,8 +100,8 @@ impl Participant {
             });
             let (disk, opened) = opened.await?;
             let backing = Arc::new(opened.table);
-            // Finished branches are written to memory first, because the journal restores those that a crash loses. Keys arrive in order,
-            // which packs well.
+            // Finished branches are written to a memtable first, because the journal restores those that a crash loses. Keys arrive in
+            // order, so they pack well.
             let (table, writer) = WriteBackTable::new(Arc::new(PackedTable::new(Arc::clone(&backing) as _)));
             let table = Arc::new(table);
             writer.spawn().map_err(|source| StartError::Data {

@@ -173,7 +173,7 @@ impl Inner {
                 self.lifecycle.stop(reason);
             }
         }
-        // Comes last, because a commit counts only once its record is durable.
+        // Advances the binding last, because a commit counts only once its record is durable.
         if let Some(binding) = &self.binding
             && timeout(shutdown_timeout / 2, binding.advance_after_commits())
                 .await

@@ -107,12 +107,12 @@ pub enum LockHolder {
 ///
 /// # A promise that cannot be kept
 ///
-/// An operator may end a prepared transaction by hand, or change the data that a promise rests on. Then `commit` returns
-/// [`ResourceError::promise_lost`]: the participant sets this branch aside, raises an alarm, and serves all others. The decision is not
-/// acknowledged until it is applied, or until an operator confirms that it is: [`stuck_branches`](crate::Participant::stuck_branches) lists
-/// such branches, and `docs/operations/runbook.md` has the procedure.
+/// An operator may end a prepared transaction by hand, or change the data that a promise depends on. Then `commit` returns
+/// [`ResourceError::promise_lost`]: the participant sets this branch aside, raises an alarm, and serves all other branches. The decision is
+/// not acknowledged until it is applied, or until an operator confirms that it is: [`stuck_branches`](crate::Participant::stuck_branches)
+/// lists such branches, and `docs/operations/runbook.md` has the procedure.
 ///
-/// [`ResourceError::failed`] says that the storage is broken, and the participant stops (R10). If the failed call was for a branch
+/// [`ResourceError::failed`] means that the storage is broken, and the participant stops (R10). If the failed call was for a branch
 /// recovered from an earlier start, the next start sets that branch aside.
 ///
 /// # PostgreSQL: `PREPARE TRANSACTION`
@@ -128,7 +128,7 @@ pub enum LockHolder {
 ///
 /// | Call | What it does |
 /// |---|---|
-/// | `prepare` | `BEGIN` on a connection that the transaction keeps, and the operation; the redo is empty, because the server keeps what it needs. A constraint violation is a `No`, after `ROLLBACK`. |
+/// | `prepare` | `BEGIN` on a connection that the transaction keeps, and the operation; the redo is empty, because the server keeps the prepared transaction. A constraint violation is a `No`, after `ROLLBACK`. |
 /// | `extend` | the next operation, on the same connection. |
 /// | `vote` | `ReadOnly`, after `ROLLBACK`, if `pg_current_xact_id_if_assigned()` is null. Otherwise a row with the id in a table of the service (the *mark*), and `PREPARE TRANSACTION 'unanimo/…'`, which frees the connection. An error is a `No`: deferred constraints are checked here. **Compare the command tag**: after a statement that failed the server answers `PREPARE TRANSACTION` with `ROLLBACK` and no error, and nothing is prepared. That is a `No`. |
 /// | `commit` | `COMMIT PREPARED 'unanimo/…'`. After error 42704 (`undefined_object`) look for the mark. If the mark exists, an earlier call has committed: `Ok`. Otherwise the prepared transaction was ended by hand: [`promise_lost`](ResourceError::promise_lost). |
@@ -144,9 +144,9 @@ pub enum LockHolder {
 /// - **Before the participant starts**, terminate the connections of the service's earlier process, and wait
 ///   until they are gone: give them an `application_name`, and call `pg_terminate_backend(pid, timeout)` for
 ///   those that `pg_stat_activity` lists under it. The server may still run a `PREPARE TRANSACTION` of a
-///   process that is dead; that transaction would be missing from the result of `prepared`, and keep its locks for ever.
+///   process that is dead; that transaction would be missing from the result of `prepared`, and keep its locks forever.
 /// - `synchronous_commit` must not be `off`: `commit` promises durability.
-/// - `lock_timeout` has to be set: without it the server waits for ever for the locks of a prepared
+/// - `lock_timeout` has to be set: without it the server waits forever for the locks of a prepared
 ///   transaction. Its error 55P03 (`lock_not_available`) is a `No`, after `ROLLBACK`. So are 40P01 and 40001.
 /// - Only the database user who prepared a transaction, or a superuser, may finish it (42501). If users are rotated, `SET ROLE` to
 ///   a permanent role.
@@ -182,7 +182,7 @@ pub enum LockHolder {
 ///
 /// With either database a crash may come after the server has prepared and before the participant has its
 /// record. In that case no Yes was sent. [`prepared`](Self::prepared) finds the transaction at the next start, and the participant aborts
-/// it after registering. **Without `prepared` the transaction keeps its locks for ever.**
+/// it after registering. **Without `prepared` the transaction keeps its locks forever.**
 pub trait ResourceManager: Send + Sync + 'static {
     /// Executes the operation without committing it: checks it, takes locks or holds, and returns whether it can be committed. Other
     /// transactions must not see its effects yet. It has to return within a bounded time: see [above](Self#waiting-for-locks).
@@ -293,7 +293,7 @@ pub trait ResourceManager: Send + Sync + 'static {
     ///
     /// Retried after `Unavailable`; until it succeeds the participant accepts no traffic. `Failed`, and
     /// repeated panics, stop the participant. If the next start fails too, the branch is [set
-    /// aside](Self#a-promise-that-cannot-be-kept), and `restore` is retried for it while others are served.
+    /// aside](Self#a-promise-that-cannot-be-kept), and `restore` is retried for it while other branches are served.
     fn restore(
         &self,
         transaction: TransactionId,
@@ -338,7 +338,7 @@ pub trait ResourceManager: Send + Sync + 'static {
         ready(Ok(()))
     }
 
-    /// Durably removes what is left of a promise whose decision an operator has [applied by hand](crate::Participant::settle_branch), so
+    /// Durably removes the remains of a promise whose decision an operator has [applied by hand](crate::Participant::settle_branch), so
     /// that [`prepared`](Self::prepared) does not list it. It must not apply the decision again. Returns `Ok` even if nothing is left. A
     /// resource manager that wraps another one has to forward this call.
     ///

@@ -1,8 +1,8 @@
 //! Deadline propagation from a branch to the connection queue of a database adapter.
 //!
 //! Under overload a queue grows until its waiters time out. If they could wait past their transactions' deadlines, every connection would
-//! work for an aborted transaction, and none would commit. The deadline is task-local, so that it passes through a service's wrappers of
-//! the resource manager, unless they spawn a task.
+//! serve an aborted transaction, and no transaction would commit. The deadline is task-local, so that it passes through a service's
+//! wrappers of the resource manager, unless they spawn a task.
 
 use std::time::Duration;
 

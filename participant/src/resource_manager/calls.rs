@@ -105,7 +105,7 @@ impl ResourceCalls {
         })
     }
 
-    /// As [`prepare`](Self::prepare), and tells whether a No is conclusive.
+    /// As [`prepare`](Self::prepare), and also returns whether a No is conclusive.
     async fn try_prepare(&self, transaction: TransactionId, operation: &Operation) -> Option<PrepareAttempt> {
         // Inside an async block, so that a panic before the first await is caught as well.
         let call = async {
@@ -173,7 +173,7 @@ impl ResourceCalls {
         };
         let reason = match self.supervisor.attempt(transaction, "extend", call).await {
             Ok(Preparation::Yes { redo }) if redo.len() > self.redo_bytes => {
-                // `abort` needs the new redo, because only that one names the holds of this operation.
+                // `abort` needs the new redo, because only the new redo names the holds of this operation.
                 let reason = self.oversized_redo(&redo);
                 return Some(Resolution::NoWithHolds { reason, redo });
             }
@@ -386,7 +386,8 @@ impl ResourceCalls {
                 // Until this generation is registered, every branch is from an earlier one.
                 if self.stuck.is_recovered(transaction) || !self.lifecycle.is_registered() {
                     tracing::error!(%transaction, call = %what, %error,
-                        "resource manager failed on a branch of an earlier start; the next start sets the branch aside and serves the others");
+                        "resource manager failed on a branch of an earlier start; the next start sets the branch aside and serves \
+                         other branches");
                     self.supervisor.record_failures(vec![(transaction, error)]).await;
                 }
                 self.supervisor.fail_stop(failure).ok_or(Interruption::Stopping)

@@ -39,7 +39,7 @@ impl MissingHolds {
         self.promises.iter().all(is_free)
     }
 
-    /// Whether another round may restore more.
+    /// Whether another round may restore more holds.
     pub(super) fn may_be_restored(&self) -> bool {
         !self.are_all_lost_or_aborted() && self.failed_rounds < MAX_FAILED_ROUNDS
     }

@@ -62,8 +62,8 @@ impl SharedCalls {
         }
     }
 
-    /// Resolves when a shutdown stops waiting for other processes. It waits at all because a ReadOnly vote leaves no trace in the journal:
-    /// if a relay dropped that vote, a third process would vote No.
+    /// Resolves when a shutdown stops waiting for other processes. The grace period is needed because a ReadOnly vote leaves no record in
+    /// the journal: if a forwarding process dropped that vote, a third process would vote No.
     pub(crate) async fn grace_period_ended(&self, lifecycle: &Lifecycle) {
         lifecycle.stopping().await;
         tokio::time::sleep(self.forwarding_grace).await;
@@ -87,7 +87,7 @@ impl SharedCalls {
                 ..Witness::default()
             };
         }
-        // Precedes the identity, so that no vote for a new cluster relies on an older list of processes.
+        // Updates the peers before the identity, so that no vote for a new cluster relies on an older list of processes.
         self.peers.note_heartbeat(state, &self.address);
         if state.identity.is_some() {
             self.identity.set(state.identity);

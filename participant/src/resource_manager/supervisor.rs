@@ -59,7 +59,7 @@ pub(crate) struct CallSupervisor {
     lifecycle: Arc<Lifecycle>,
     counters: Arc<Counters>,
     failures: FailureLog,
-    /// Panics have their own rate limit, so that the warnings of an outage cannot crowd them out.
+    /// Panics have their own rate limit, so that the warnings of an outage cannot suppress their log lines.
     panics: FailureLog,
     jitter: Arc<Jitter>,
     max_backoff: Duration,

@@ -26,8 +26,8 @@ use crate::lifecycle::Lifecycle;
 use crate::metrics::{self, Metrics};
 use crate::resource_manager::StuckCall;
 
-/// The handlers of the [`Endpoint`](crate::Endpoint): they parse a call, pass it to its branch, and reply
-/// with the result. A caller that disconnects cancels nothing.
+/// The handlers of the [`Endpoint`](crate::Endpoint): they parse a call, pass it to its branch, and reply with the result. A caller's
+/// disconnect does not cancel the branch's work.
 pub(crate) struct EndpointHandlers {
     pub(crate) options: Arc<ParticipantOptions>,
     /// Whether callers need a certificate.
@@ -349,7 +349,7 @@ fn waiter<A>(handle: Box<dyn ReplyHandle<A>>, timeout: Duration) -> Waiter<A> {
 }
 
 fn check_target(ours: &ParticipantId, claimed: &str) -> Result<(), Status> {
-    // An empty name is malformed, which parsing reports.
+    // An empty name is malformed; the parser reports that error.
     if claimed.is_empty() || claimed == ours.as_str() {
         return Ok(());
     }

@@ -247,7 +247,7 @@ impl Enlistment {
     ///
     /// # Errors
     ///
-    /// [`JoinError`], which says whether the transaction is unchanged. It converts into a status for the caller.
+    /// [`JoinError`], which shows whether the transaction is unchanged. It converts into a status for the caller.
     pub async fn join(&self, operation: Bytes) -> Result<(), JoinError> {
         let EnlistedCall {
             participant,

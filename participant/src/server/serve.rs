@@ -149,8 +149,8 @@ impl Participant {
         };
         let closed = match ended {
             Some(ended) => ended,
-            // Pending calls are answered while the participant stops. A peer that keeps its connection open
-            // after that, such as a health watcher, is not waited for.
+            // The server answers pending calls while the participant stops. After that it does not wait for a peer that keeps its
+            // connection open, such as a health watcher.
             None => tokio::select! {
                 closed = &mut server => closed,
                 () = self.stop_and_linger(calls) => Ok(()),
@@ -171,8 +171,7 @@ impl Participant {
         let service = HealthService::from_health_reporter(reporter.clone());
         let now = self.lifecycle().state().borrow().clone();
         let is_ready = *self.lifecycle().readiness().borrow();
-        // Set before the first request. Nothing else has the reporter yet, so the future is ready
-        // immediately.
+        // Sets the status before the first request. No other task has the reporter yet, so the future is ready immediately.
         let reported = set_status(&reporter, &now, is_ready).now_or_never();
         assert!(
             reported.is_some(),

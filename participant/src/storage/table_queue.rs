@@ -113,7 +113,7 @@ impl TableQueue {
         })
     }
 
-    /// Takes the oldest batch of durable branches, and says whether a checkpoint is due after it.
+    /// Takes the oldest batch of durable branches, and returns whether a checkpoint is due after it.
     pub(crate) fn take_batch(
         &mut self,
         durable: Sequence,

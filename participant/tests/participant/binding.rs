@@ -1,4 +1,4 @@
-//! When a participant checks and advances the binding of its folder, and power losses in between. The adapters' tests cover the SQL.
+//! Checks and advances of the binding of a participant's folder, and power losses between them. The adapters' tests cover the SQL.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

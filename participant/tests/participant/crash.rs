@@ -22,7 +22,7 @@ struct History {
     abort_acknowledged: Vec<TransactionId>,
 }
 
-/// What the scenario does with a transaction.
+/// The scenario's plan for a transaction.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Plan {
     Commit,

@@ -166,7 +166,7 @@ async fn a_slow_disk_refuses_new_branches_and_does_not_stop_the_participant() {
     let large = format!("large {REDO_BYTES}");
     let mut refused = None;
     for tx in (1..=200).map(transaction) {
-        // Each transaction is aborted before its promise is written, and so makes room for the next.
+        // Each transaction is aborted before its promise is written, and so frees its slot for the next transaction.
         let (vote, aborted) = tokio::join!(peer.prepare(tx, &large), peer.abort(tx));
         aborted.unwrap();
         match vote {
@@ -181,7 +181,7 @@ async fn a_slow_disk_refuses_new_branches_and_does_not_stop_the_participant() {
     assert_eq!(reason(&refused), Some(ErrorReason::Overloaded), "{refused}");
     assert!(refused.message().contains("journal"), "{refused}");
     assert_eq!(participant.statistics().overloads, 1);
-    // Once every task waits, the clock advances, and there is room again.
+    // Once every task waits, the clock advances, and the journal's queue has capacity again.
     let before = world.disk.syncs();
     eventually("written", || world.disk.syncs() > before).await;
     peer.yes(transaction(201)).await;
@@ -232,7 +232,7 @@ impl Table for PanickingTable {
     }
 }
 
-/// Asserts that the participant stops by itself, without receiving another message, and that the next generation commits the promise.
+/// Asserts that the participant fail-stops without receiving another message, and that the next generation commits the promise.
 async fn assert_stops_and_recovers(
     world: &World,
     participant: Participant,
@@ -353,7 +353,7 @@ async fn a_shutdown_lets_running_calls_finish_and_answers_waiting_callers() {
     stopping.await.unwrap();
     assert!(matches!(participant.stopped().await, StopReason::Shutdown));
     tokio::time::resume();
-    // Everything is in the table, durably.
+    // All finished branches are durable in the branch table.
     world.crash(0);
     assert!(world.table.checkpoints() > 0);
     let (_participant, peer) = world.start().await;
@@ -695,7 +695,7 @@ async fn registration_is_retried_with_the_journal_position() {
         world.coordinator.registrations().len() >= 3
     })
     .await;
-    // Meanwhile no new promise is made, but earlier ones are kept.
+    // Meanwhile the participant makes no new promise, but keeps its earlier promises.
     let peer = Peer::new(&participant);
     let status = peer.prepare(transaction(2), "yes").await.unwrap_err();
     assert_eq!(reason(&status), Some(ErrorReason::Recovering));

@@ -159,7 +159,7 @@ async fn a_batch_that_is_always_refused_does_not_starve_the_others() {
     for n in 1..=4 {
         peer.yes(transaction(n)).await;
     }
-    eventually("the others are committed", || {
+    eventually("the other branches are committed", || {
         participant.statistics().committed == 3
     })
     .await;
@@ -180,7 +180,7 @@ async fn a_refused_inquiry_backs_off_without_slowing_others() {
         world.coordinator.commit(transaction(n));
         peer.yes(transaction(n)).await;
     }
-    eventually("the others are committed", || {
+    eventually("the other branches are committed", || {
         participant.statistics().committed == 3
     })
     .await;

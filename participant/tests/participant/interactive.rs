@@ -241,7 +241,7 @@ async fn a_call_without_an_answer_dooms_the_transaction() {
     assert_eq!(tx.doom(), None, "a running call must not doom the transaction");
     drop(dropped);
     assert!(matches!(tx.doom(), Some(Doom::Unanswered { .. })));
-    // A service that does not take part.
+    // A service that does not take part in transactions.
     let tx = begin(&world).await;
     let mut channel = tx.channel(silent);
     channel
@@ -269,7 +269,7 @@ async fn a_call_that_was_never_sent_does_not_doom_the_transaction() {
     let world = World::new();
     let (participant, _) = world.start().await;
     let tx = begin(&world).await;
-    // Nothing listens at the discard port of the loopback interface.
+    // No server listens on the discard port of the loopback interface.
     let channel = TcpConnector::default().channel("127.0.0.1:9").unwrap();
     let mut channel = tx.channel(channel);
     let request = Request::new(tonic::body::Body::empty());

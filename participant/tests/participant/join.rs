@@ -299,7 +299,7 @@ async fn a_message_with_a_future_id_leaves_no_state() {
     let (participant, peer) = world.start().await;
     let day = Duration::from_secs(24 * 60 * 60);
     let tx = TransactionId::new(world.clock.now().after(3 * day), 7);
-    // A promise could never be decided: the coordinators refuse inquiries about such an id.
+    // A promise under this id could never be decided, because the coordinators refuse inquiries about such an id.
     let refused = peer.prepare(tx, "yes").await.unwrap_err();
     assert_eq!(reason(&refused), Some(ErrorReason::Premature), "{refused}");
     peer.abort(tx).await.unwrap();

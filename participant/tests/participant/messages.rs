@@ -326,7 +326,7 @@ async fn the_caller_of_a_slow_vote_gets_a_retryable_error() {
     let status = asked.unwrap().unwrap_err();
     assert_eq!((status.code(), reason(&status)), (Code::Unavailable, None));
     world.recorder.release(Call::Prepare);
-    // This world's clock stands still, so the deadline has not passed for the branch.
+    // This world's clock is frozen, so the deadline has not passed for the branch.
     assert_eq!(peer.prepare(tx, "yes").await.unwrap().vote, Vote::Yes);
     assert_eq!(participant.statistics().voted_yes, 1);
 }
@@ -501,7 +501,7 @@ async fn callers_that_wait_for_one_branch_are_bounded() {
     eventually("one duplicate", || participant.statistics().duplicates == 1).await;
     let status = peer.prepare(tx, "yes").await.unwrap_err();
     assert_eq!(reason(&status), Some(ErrorReason::Overloaded));
-    // A caller that disconnects makes room.
+    // A caller that disconnects frees its waiter slot.
     callers[0].abort();
     eventually("the caller is cancelled", || callers[0].is_finished()).await;
     let caller = tokio::spawn(async move { peer.yes(tx).await });

@@ -153,7 +153,7 @@ async fn a_prepared_record_is_synced_without_linger() {
         .unwrap();
     eventually("registered", || participant.statistics().registered).await;
     let peer = Peer::new(&participant);
-    // A lingering record would take 50 ms, so a quick vote shows that its record did not linger. Slow votes prove nothing on a busy
+    // A lingering record would take 50 ms, so a quick vote shows that its record did not linger. Slow votes are inconclusive on a busy
     // machine.
     let quick = async {
         let (mut number, mut quick) = (0, 0);

@@ -112,7 +112,7 @@ impl Journal {
         }
     }
 
-    /// A journal on which other processes already serve.
+    /// A journal that other processes already use.
     fn under_load() -> Self {
         let journal = Self::new();
         journal.state.lock().unwrap().is_confirmed = true;

@@ -1,4 +1,4 @@
-//! Branches that the resource manager cannot finish, and their effect on others.
+//! Branches that the resource manager cannot finish, and their effect on other branches.
 
 use std::time::Duration;
 

@@ -13,9 +13,9 @@ use crate::support::{Call, Peer, World, eventually, transaction};
 /// How operations reach the participant.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Kind {
-    /// With the request for the vote.
+    /// Operations arrive with the vote request.
     OneShot,
-    /// Before the request for the vote.
+    /// Operations arrive before the vote request.
     Interactive,
 }
 

@@ -17,7 +17,7 @@ pub(super) struct BranchAccounting {
     counters: Arc<Counters>,
 }
 
-/// How a branch was counted before an input.
+/// The state in which a branch was counted before an input.
 pub(super) struct CountedState {
     was_in_flight: bool,
     in_doubt_since: Option<Timestamp>,
@@ -49,7 +49,7 @@ impl BranchAccounting {
         &self.in_flight
     }
 
-    /// Counts what an input has changed in a branch.
+    /// Updates the counts after an input has changed a branch.
     pub(super) fn note_step(&self, before: CountedState, entry: &Entry, now: Timestamp) {
         let transaction = entry.branch.transaction();
         self.in_flight.update(before.was_in_flight, &entry.branch);
@@ -80,7 +80,7 @@ impl BranchAccounting {
         self.in_doubt.note_prepared(transaction, since);
     }
 
-    /// Stops counting a promise that the shared journal has outdated.
+    /// Stops counting a promise that a newer state in the shared journal has superseded.
     pub(super) fn note_outdated(&self, branch: &Branch) {
         let transaction = branch.transaction();
         self.in_doubt.note_resolved(transaction);

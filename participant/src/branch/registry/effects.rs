@@ -133,7 +133,7 @@ impl EffectRunner {
         }
         operation_call(entry, now, async move {
             let resolution = match calls.prepare(tx, &operation).await? {
-                // Votes in the same call, which saves the branch a step.
+                // Votes in the same call, which saves one step of the state machine.
                 Resolution::Yes { redo } => calls.vote(tx, redo).await?,
                 without_holds => without_holds,
             };
@@ -243,7 +243,7 @@ impl EffectRunner {
                     self.counters.expired.increment();
                     return Err(Refusal::Expired);
                 }
-                // The lookup of the coordinator's retry asks the other processes.
+                // When the coordinator retries, the lookup for that message queries the other processes.
                 Err(WithheldVote::Inherited) => return Err(Refusal::ClusterReplaced),
             }
         }

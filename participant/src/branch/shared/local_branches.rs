@@ -17,7 +17,7 @@ pub(super) struct LocalBranches {
     shared: Arc<SharedCalls>,
 }
 
-/// What became of the local entry of a branch after a read of the shared journal.
+/// The result of updating the local entry of a branch after a read of the shared journal.
 #[derive(PartialEq, Eq)]
 pub(super) enum Replacement {
     Done,
@@ -83,7 +83,7 @@ impl LocalBranches {
     pub(super) fn answers_from_own_work(&self, transaction: TransactionId, input: &BranchInput) -> bool {
         self.has_branch(transaction, |branch| match input {
             BranchInput::Prepare(_) => is_unresolved(branch.phase()),
-            // Other work ends soon, and its lock may hide a lost promise.
+            // Work in any other phase ends soon, and its lock may hide a lost promise.
             _ => matches!(branch.phase(), BranchPhase::Joined { .. }),
         })
     }

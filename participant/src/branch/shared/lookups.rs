@@ -25,14 +25,14 @@ const MAX_LOOKUPS: usize = 32;
 /// every answer would come too late, and the retries would keep the queue full.
 const LOOKUP_QUEUE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Where a message gets its answer after a read of the shared journal.
+/// The source of the answer to a message, as determined by a read of the shared journal.
 pub(super) enum AnswerSource {
     LocalBranch,
     /// The process that works on the branch has voted.
     Peer(PrepareVote),
     /// The journal has the commit, and a sync with this witness covers it.
     Journal(Witness),
-    /// This branch from the journal answers, whatever the local entry holds.
+    /// This branch, read from the journal, answers regardless of the local entry.
     Detached(Branch),
 }
 
@@ -48,14 +48,15 @@ pub(super) struct Lookups {
 struct MessageLookup<'a> {
     transaction: TransactionId,
     input: &'a BranchInput,
-    /// Released before a wait for an operation or another process, which may itself wait for the decision in a queued message.
+    /// Released before the lookup waits for an operation or another process, because either may be waiting for a decision whose message is
+    /// queued for a permit.
     permit: Option<SemaphorePermit<'a>>,
     backoff: Backoff,
     /// The cluster for which all other processes have reported that they have no unapplied decision.
     cleared_for: Option<ClusterIdentity>,
 }
 
-/// What follows one read of the journal.
+/// The next step after one read of the journal.
 enum LookupStep {
     Answer(AnswerSource),
     ReadAgainAfter(Duration),
@@ -181,7 +182,7 @@ impl Lookups {
     ) -> Option<LookupStep> {
         let branch = Branch::finished(lookup.transaction, Finish::Committed { request_hash });
         Some(match lookup.input {
-            // The local entry cannot vote: another message may evict it, or begin a branch, before this one reaches it.
+            // The local entry cannot vote: another message may evict the entry, or begin a branch, before this message reaches the entry.
             BranchInput::Prepare(_) => {
                 self.local.forget_outdated(lookup.transaction);
                 LookupStep::Answer(AnswerSource::Detached(branch))
@@ -221,7 +222,7 @@ impl Lookups {
 
     /// Asks all other processes about an inherited promise. If one is applying the lost cluster's decision, relays its vote.
     async fn ask_peers<'a>(&'a self, lookup: &mut MessageLookup<'a>) -> Option<LookupStep> {
-        // Another process has made the first registration, which the next heartbeat shows.
+        // Another process has made the first registration; the next heartbeat returns the cluster's identity.
         let Some(current) = self.shared.identity() else {
             return Some(lookup.back_off());
         };

@@ -47,8 +47,8 @@ impl HostAddresses {
     ///
     /// # Errors
     ///
-    /// The first error that `is_final`, after which no address is tried. Otherwise the quickest error that is not from the operating
-    /// system, if any, so that a closed port or a timeout at one address does not hide that the server at another has refused the password.
+    /// The first error for which `is_final` is true; no further address is tried after it. Otherwise the quickest error that is not from
+    /// the operating system, if any, so that a closed port or a timeout at one address does not hide a refused password at another.
     pub async fn connect<T, E: Error + 'static, F: Future<Output = Result<T, E>>>(
         self,
         log_in: impl Fn(Option<IpAddr>) -> F,

@@ -132,8 +132,8 @@ impl<C> IdleConnections<C> {
     }
 }
 
-/// The size of a pool for a configured value: at least one connection, and few enough that sums cannot overflow. The maximum exceeds what
-/// the servers allow.
+/// The size of a pool for a configured value: at least one connection, and few enough that sums cannot overflow. The maximum exceeds the
+/// servers' connection limits.
 #[must_use]
 pub fn pool_size(configured: usize) -> usize {
     configured.clamp(1, 1 << 20)

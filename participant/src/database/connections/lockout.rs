@@ -15,7 +15,7 @@ use crate::ResourceError;
 #[derive(Debug, Default)]
 pub struct LoginWatch {
     has_failed: AtomicBool,
-    /// Whether an error was logged since the last success. A cancelled login fails without one.
+    /// Whether an error was logged since the last success. A cancelled login counts as failed, but logs no error.
     has_logged: AtomicBool,
 }
 
@@ -53,7 +53,7 @@ impl LoginWatch {
         Ok(connection)
     }
 
-    /// Whether the latest login that has ended was unsuccessful.
+    /// Whether the most recently ended login has failed.
     pub fn has_failed(&self) -> bool {
         self.has_failed.load(Ordering::Relaxed)
     }
@@ -78,7 +78,7 @@ impl LoginWatch {
 /// Decides whether to send a heartbeat, given the result of [`LoginWatch::check`] for the pools that transactions need.
 ///
 /// The last live process continues despite a lockout, because its decisions may release the locks that keep the server's connections busy.
-/// `has_live_peer` must use the pool for lookups and syncs: without that pool the process can finish nothing.
+/// `has_live_peer` must use the pool for lookups and syncs: without that pool the process cannot finish any branch.
 ///
 /// # Errors
 ///
@@ -114,7 +114,7 @@ mod tests {
         assert_eq!(check(Err(fmt::Error)).await, Ok(()));
         drop(slow);
         assert_eq!(check(Err(fmt::Error)).await, Err(fmt::Error));
-        // A successful probe is the last one.
+        // After a successful probe, `check` stops probing.
         assert_eq!(check(Ok(())).await, Ok(()));
         assert_eq!(check(Err(fmt::Error)).await, Ok(()));
     }

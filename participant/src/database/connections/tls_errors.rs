@@ -13,7 +13,7 @@ const CERTIFICATE_ALERTS: [&str; 7] = [
     "CertificateUnknown",
 ];
 
-/// Adds the remedy to a login's error, if a certificate has caused it. `ca_setting` says where the trusted CAs are named.
+/// Adds the remedy to a login's error, if a certificate has caused it. `ca_setting` names the setting for the trusted CAs.
 pub fn explain_certificate_error(error: &str, ca_setting: &str) -> Option<String> {
     let has = |prefix: &str, causes: &[&str]| {
         causes

@@ -30,8 +30,8 @@ impl<T: Clone + Send + 'static> TrustCache<T> {
         Self(Arc::new(Mutex::new(CachedConfig { config, next_reload })))
     }
 
-    /// The configuration for a new connection. If a reload is due, `load` runs on a blocking thread, with the previous configuration. That
-    /// one stays in use during a slow reload, and after an error.
+    /// The configuration for a new connection. If a reload is due, `load` runs on a blocking thread, with the previous configuration. The
+    /// previous configuration stays in use during a slow reload, and after an error.
     pub async fn get<E: Display>(&self, load: impl FnOnce(T) -> Result<T, E> + Send + 'static) -> T {
         if let Some(previous) = self.claim_reload() {
             let cache = self.clone();
@@ -97,7 +97,7 @@ mod tests {
         advance(2 * RELOAD_INTERVAL).await;
         assert_eq!((login.now_or_never(), later_login()), (Some("old"), Some("old")));
         disk.send("new").unwrap();
-        // A paused clock advances by itself only after all blocking tasks have ended.
+        // A paused clock auto-advances only after all blocking tasks have ended.
         sleep(RELOAD_WAIT).await;
         assert_eq!(later_login(), Some("new"));
     }

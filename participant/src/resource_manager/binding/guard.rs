@@ -16,7 +16,7 @@ use crate::{ParticipantOptions, ResourceError, StopReason};
 
 #[derive(Clone, Copy)]
 enum BindingState {
-    /// Before the check, or the table is inaccessible.
+    /// The check has not run yet, or the table is inaccessible.
     Unchecked,
     /// The cluster has not confirmed the folder yet.
     Checked(Binding),
@@ -86,7 +86,7 @@ impl BindingGuard {
     pub(crate) async fn bind(&self) -> Option<()> {
         let mut state = self.state.lock().await;
         if let BindingState::Checked(binding) = *state {
-            // The id is durable first, or after a crash the folder would not recognise its own row.
+            // Makes the folder's id durable first. Otherwise, after a crash, the participant would not recognise the folder's row.
             if binding.is_unbound() {
                 self.stop_on_error(self.file.write(binding).await)?;
             }

@@ -13,7 +13,7 @@ pub const BINDINGS: &str = "unanimo_bindings";
 pub struct Binding {
     /// The folder's random id.
     pub folder: i64,
-    /// Rises in the database first, and then in the folder.
+    /// A counter that is raised in the database first, and then in the folder.
     pub version: i64,
 }
 
@@ -23,7 +23,7 @@ impl Binding {
         Self { folder, version: 0 }
     }
 
-    /// Whether the folder has never seen its row in a database.
+    /// Whether the folder has not yet been bound to a row in a database.
     pub(super) fn is_unbound(self) -> bool {
         self.version == 0
     }

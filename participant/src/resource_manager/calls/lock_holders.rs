@@ -8,7 +8,7 @@ use unanimo_core::TransactionId;
 use super::ResourceCalls;
 use crate::LockHolder;
 
-/// Short, because an operator waits for the answer.
+/// The timeout is short, because an operator waits for the answer.
 const TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum number of reported holders.
 const MAX_HOLDERS: usize = 16;

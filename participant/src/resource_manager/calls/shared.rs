@@ -147,7 +147,7 @@ impl ResourceCalls {
             Some(PeerAnswer::Voted(PrepareVote {
                 vote: Vote::ReadOnly, ..
             })) => Some(Resolution::ReadOnly),
-            // The holder has promised, or may have.
+            // The holder has promised the branch, or may have promised it.
             Some(PeerAnswer::Voted(PrepareVote { vote: Vote::Yes, .. }) | PeerAnswer::Acknowledged)
             | None => self.find_readable(shared, transaction).await?.into_resolution(),
         })
@@ -162,7 +162,7 @@ impl ResourceCalls {
         transaction: TransactionId,
         input: &BranchInput,
     ) -> Option<PeerAnswer> {
-        // Such a holder is the dead predecessor of this process, and the call would recurse.
+        // A holder with this process's address is its dead predecessor, and the call would recurse.
         if address == shared.address {
             return None;
         }
@@ -423,7 +423,7 @@ impl ResourceCalls {
 }
 
 fn promise_of(shared: &SharedCalls, request: PrepareRequest) -> Prepared {
-    // The redo is empty, because the database keeps what a commit needs.
+    // The redo is empty, because the database keeps the data that a commit needs.
     request.into_promise(Bytes::new(), shared.clock.now())
 }
 

@@ -1,4 +1,4 @@
-//! Any process applies a decision, and takes over the promises of another.
+//! Any process applies a decision, and takes over the promises of another process.
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
@@ -91,7 +91,7 @@ async fn a_commit_that_an_operator_has_settled_at_one_process_is_acknowledged_by
     let before = position();
     settling.settle_branch(lost).await.unwrap();
     assert!(position() > before, "a copy without the commit would be accepted");
-    eventually("the other process has noticed", || {
+    eventually("the other process has no stuck branch", || {
         waiting.stuck_branches().is_empty()
     })
     .await;
@@ -117,7 +117,7 @@ async fn an_abort_that_an_operator_has_settled_at_one_process_is_acknowledged_by
         assert_eq!(process.stuck_branches().len(), 1);
     }
     settling.settle_branch(tx).await.unwrap();
-    eventually("the other process has noticed", || {
+    eventually("the other process has no stuck branch", || {
         waiting.stuck_branches().is_empty()
     })
     .await;

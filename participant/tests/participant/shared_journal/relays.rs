@@ -76,7 +76,7 @@ async fn a_frozen_holder_delays_a_branch_only_until_its_deadline() {
     let coordinator = FakeCoordinator::start();
     let journal = Journal::new();
     let (participant, peer) = start(&coordinator, journal.clone()).await;
-    // The kernel accepts connections, and nothing reads from them.
+    // The kernel accepts connections, but no task reads from them.
     let frozen = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let by = Some(frozen.local_addr().unwrap().to_string());
     let held = transaction(2);

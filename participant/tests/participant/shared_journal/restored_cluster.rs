@@ -133,7 +133,7 @@ impl Process {
         Self { peer, journal }
     }
 
-    /// Asserts that a call stays unanswered for more heartbeats than the list of processes needs to be complete.
+    /// Asserts that a call stays unanswered for more heartbeats than are needed to complete the list of processes.
     async fn assert_pending(&self, call: Pin<&mut impl Future<Output: Debug>>) {
         let count = || self.journal.heartbeats.load(Ordering::Relaxed);
         let until = count() + 6;
@@ -148,9 +148,9 @@ impl Process {
 /// Two processes with a promise to the lost cluster.
 struct Service {
     coordinator: FakeCoordinator,
-    /// Has made the promise, and gets the restored cluster's Prepare.
+    /// The process that has made the promise, and gets the restored cluster's Prepare.
     voter: Process,
-    /// Gets the lost cluster's decision.
+    /// The process that gets the lost cluster's decision.
     applier: Process,
     promise: TransactionId,
 }
@@ -179,7 +179,7 @@ impl Service {
         stalled
     }
 
-    /// Lists a process whose kernel accepts connections, and that never reads from them.
+    /// Lists a frozen process: its kernel accepts connections, but the process never reads from them.
     async fn list_frozen_process(&self) -> TcpListener {
         let frozen = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = frozen.local_addr().unwrap().to_string();

@@ -107,7 +107,7 @@ async fn a_journal_that_lacks_the_overtaking_position_is_refused_under_load() {
     let process = Participant::start(options(&coordinator), journal).await.unwrap();
     let stopped = timeout(Duration::from_secs(60), process.stopped()).await;
     assert!(matches!(stopped, Ok(StopReason::Outdated { .. })), "{stopped:?}");
-    // Retries would let the journal catch up. A few may follow timeouts.
+    // Retries of the registration would let the journal catch up. A few retries may still follow timeouts.
     assert!(coordinator.registrations().len() < 10);
 }
 

@@ -1,4 +1,4 @@
-//! A process never refuses what another has promised or committed.
+//! A process never refuses a transaction that another process has promised or committed.
 
 use std::pin::pin;
 use std::sync::atomic::Ordering;

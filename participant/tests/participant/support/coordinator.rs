@@ -31,7 +31,7 @@ struct CoordinatorState {
     inquiries: Vec<v1::InquireRequest>,
     registrations: Vec<v1::RegisterRequest>,
     refuse_registration: Option<ErrorReason>,
-    /// By how many positions votes overtake each registration.
+    /// The number of journal positions by which votes overtake each registration.
     overtaken_by: u64,
     requires_tls: bool,
     /// None for a cluster of an earlier version.
@@ -45,7 +45,7 @@ struct CoordinatorState {
     refused_inquiry: Option<TransactionId>,
     /// The transaction whose inquiry is refused, while the rest of the call is answered.
     refused_answer: Option<TransactionId>,
-    /// Number of transaction ids handed out, from 1 on.
+    /// Number of transaction ids issued; ids start at 1.
     begun: u128,
     /// The commit and abort requests of initiators.
     commits: Vec<v1::CommitTransactionRequest>,

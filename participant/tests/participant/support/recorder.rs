@@ -26,7 +26,7 @@ pub(crate) enum Call {
     Forget,
 }
 
-/// Stands for all transactions.
+/// A placeholder id that stands for all transactions.
 fn all() -> TransactionId {
     transaction(0)
 }
@@ -521,7 +521,7 @@ impl ResourceManager for Recorder {
         Ok(())
     }
 
-    /// Reports that each transaction waits for all others.
+    /// Reports that each transaction waits for all other transactions.
     async fn lock_holders(&self, transaction: TransactionId) -> Result<Vec<LockHolder>, ResourceError> {
         let holds = self.holds().into_iter();
         let others = holds.filter(|other| *other != transaction);
