@@ -15,7 +15,7 @@ use unanimo_proto::{InquiryAnswer, transaction_from_wire, v1};
 /// The name of the cluster.
 pub(crate) const CLUSTER: &str = "test";
 
-/// Connects to the in-memory coordinator, whatever the address.
+/// Connects to the in-memory coordinator, regardless of the address.
 pub(crate) struct InMemoryConnector;
 
 impl InMemoryConnector {

@@ -90,7 +90,7 @@ fn evaluate_cell<S: Service>(
     let cut_at_each = |writes: u64, cuts: &[PowerCut<S>]| match &baseline.cell {
         Cell::Passed if writes > 0 => test_at_every_write(fresh, rule, schedule, expected, writes, cuts),
         Cell::Passed | Cell::NotApplicable => Cell::NotApplicable,
-        // The baseline column already reports what happens without a crash.
+        // The baseline column already reports the result without a crash.
         Cell::Failed(_) | Cell::NotReached => Cell::NotReached,
     };
     match schedule {

@@ -11,7 +11,7 @@ pub enum Cell {
     Passed,
     /// The rule is violated, with the reason.
     Failed(String),
-    /// The test did not reach the situation that the schedule creates, so it proves nothing.
+    /// The test did not reach the situation that the schedule creates, so it is inconclusive.
     NotReached,
     /// The schedule is irrelevant to the rule, or the service has no such operation.
     NotApplicable,
@@ -48,8 +48,8 @@ impl Matrix {
         rows.map(|row| row.rule).collect()
     }
 
-    /// Asserts that no rule is violated, and that at least one schedule has put each rule to the test. Rules for which the service
-    /// has no operation are ignored.
+    /// Asserts that no rule is violated, and that at least one schedule has exercised each rule. Rules for which the service has no
+    /// operation are ignored.
     ///
     /// # Panics
     ///

@@ -265,8 +265,8 @@ impl<S: Service> Run<S> {
         self.schedule.waits_for_a_promise() && !self.trigger_armed && self.interventions == 0
     }
 
-    /// Sends a Prepare, blocks the resource manager at `point`, and meanwhile sends the Abort. The abort is retried until it is
-    /// acknowledged, whatever the result of the Prepare.
+    /// Sends a Prepare, blocks the resource manager at `point`, and meanwhile sends the Abort. The Abort is retried until it is
+    /// acknowledged, regardless of the result of the Prepare.
     pub(crate) fn abort_during_call(
         &mut self,
         number: u8,

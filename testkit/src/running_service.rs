@@ -153,9 +153,9 @@ impl<M: ResourceManager> RunningService<M> {
         self.runtime.block_on(answered)
     }
 
-    /// Sends a Prepare, and its Abort once the resource manager has reached the gate. The gate opens after the reply to the
-    /// Prepare. After the Abort, the participant sends that reply without waiting for the resource manager, whereas the reply to the Abort
-    /// does wait.
+    /// Sends a Prepare, and its Abort once the resource manager has reached the gate. The gate opens after the reply to the Prepare. After
+    /// the Abort, the participant sends that reply without waiting for the resource manager; it replies to the Abort only after the blocked
+    /// call has returned.
     pub(crate) fn send_overtaking(
         &mut self,
         prepare: &Message,

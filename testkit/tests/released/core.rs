@@ -1,4 +1,4 @@
-//! The types of `unanimo-core` that released items lead to.
+//! The types of `unanimo-core` that are reachable from released items.
 
 use std::collections::BTreeSet;
 use std::error::Error;

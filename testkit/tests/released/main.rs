@@ -1,11 +1,11 @@
-//! The public items of the first release, commit 48794e0, used as a program may use them. The test passes if it compiles: nothing calls
-//! these functions, so the compiler generates no code for them.
+//! The public items of the first release, commit 48794e0, used as a program may use them. The test passes if it compiles: these functions
+//! are never called, so the compiler generates no code for them.
 //!
-//! The modules are frozen. If a line fails to compile, so may a user's program: fix the library, not the line. A release adds its items.
+//! The modules are frozen. If a line fails to compile, so may a user's program: fix the library, not the line. Each release adds its items.
 //!
-//! Of `core` and `proto`, only the types are listed that the other crates re-export or lead to through signatures and fields. Values of
+//! From `core` and `proto`, the modules list only the types that the other crates re-export or expose in signatures and fields. Values of
 //! constants and behaviour are left to other tests. Two exceptions end in `..` although the release allowed exhaustive patterns:
-//! `v1::Aborted` and `v1::RegisterRequest` grow with the wire format, as CHANGELOG.md says.
+//! `v1::Aborted` and `v1::RegisterRequest` grow with the wire format (see CHANGELOG.md).
 
 #![allow(dead_code, deprecated)]
 #![allow(clippy::all, reason = "the release dictates names and signatures")]

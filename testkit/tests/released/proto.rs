@@ -1,4 +1,4 @@
-//! The types of `unanimo-proto` that released items lead to.
+//! The types of `unanimo-proto` that are reachable from released items.
 
 use std::convert::Infallible;
 use std::error::Error;
