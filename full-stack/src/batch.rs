@@ -14,7 +14,7 @@ use crate::Seeds;
 use crate::outcome::Outcome;
 use crate::plan::Fault;
 
-/// Coverage counters. One that is still zero after many seeds shows that the runs never exercise its event.
+/// Coverage counters. A counter that is still zero after many seeds shows that the runs never exercise its event.
 const COUNTERS: [&str; 30] = [
     "another_request_refused",
     "outcome_queried",
@@ -49,7 +49,7 @@ const COUNTERS: [&str; 30] = [
 ];
 /// Minimum number of seeds for which a counter at zero is an error.
 const MIN_SEEDS_FOR_COVERAGE: u64 = 50;
-/// Real-time limit of one seed, many times what a seed takes on a busy machine.
+/// Real-time limit of one seed, many times the duration of a seed on a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(300);
 /// Maximum length of the reported error output of a process.
 const MAX_ERROR_OUTPUT: usize = 1000;

@@ -199,7 +199,7 @@ impl Run {
             self.notes.record_violation("panicked", panic.clone());
         }
         self.steps.fetch_add(1, Ordering::Relaxed);
-        // Events after a violation are irrelevant.
+        // Stops the run at a violation, because later events are irrelevant.
         !self.notes.has_violations()
     }
 

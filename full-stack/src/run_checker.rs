@@ -55,7 +55,7 @@ const HORIZON: &[u8] = b"h";
 type Effects = BTreeMap<TransactionId, BTreeSet<String>>;
 
 impl RunChecker<'_> {
-    /// Everything that still has to be resolved.
+    /// The conditions that are still unresolved.
     pub(crate) fn unsettled(&self) -> OpenItems {
         let mut unsettled = OpenItems::default();
         for machine in self.participants() {
@@ -389,7 +389,7 @@ mod tests {
             let mut plan = Plan::of(1);
             (plan.participants, plan.accounts, plan.balance) = (2, 1, 100);
             let notes = Notes::new(false);
-            // A single node, which has everything on its disk.
+            // A single node, whose disk holds all durable records.
             let log = WatchedDisk::new(Failure::new(&notes, &"c1".into(), Part::Journal));
             let transaction = TransactionId::new(Timestamp::from_unix_ms(EPOCH.as_millis() as u64), 1);
             let file = log.create("log").unwrap();

@@ -148,7 +148,7 @@ pub(crate) struct Bank {
 
 struct BankState {
     holds: BTreeMap<TransactionId, Changes>,
-    /// Branches restored at the start, whose Prepared record is therefore durable.
+    /// Branches that recovery has restored. Their Prepared records are therefore durable.
     promised: BTreeSet<TransactionId>,
     /// Applied changes without a checkpoint. A crash may lose them, so the amounts that they credit cannot be spent yet.
     unsynced: BTreeMap<TransactionId, Changes>,

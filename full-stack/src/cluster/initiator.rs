@@ -72,7 +72,8 @@ impl Initiator {
     }
 
     /// Submits new transactions until one commits, because a cluster that finishes all earlier transactions may still be unable to commit a
-    /// new one. Some attempts may abort, because an account may lack funds and the voting timeout may be short, but each needs an outcome.
+    /// new one. Some attempts may abort, because an account may lack funds and the voting timeout may be short, but each attempt needs an
+    /// outcome.
     async fn commit_new_transaction(&self, client: &Client, rng: &mut SeededRng) {
         let until = self.notes.now() + TIMEOUT_AFTER_HEALING;
         loop {
@@ -215,7 +216,7 @@ impl Initiator {
                 self.notes.count("outcome_queried");
                 self.ledger.answer(&self.name, transaction, answer_of(decision));
             }
-            // A stale read: any node may answer a query, but only from current state.
+            // A stale read: any node may answer a query, but its answer must reflect the current state.
             Ok(None) if known => {
                 let what = format!("{transaction} is undecided after its outcome was reported");
                 self.notes.record_violation("stale_outcome", what);

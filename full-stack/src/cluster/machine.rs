@@ -36,7 +36,7 @@ pub(crate) struct Machine {
     seed: u64,
 }
 
-/// One run of the machine, from a restart to the next.
+/// One run of the machine, between two restarts.
 #[derive(Default)]
 struct MachineRun {
     number: u64,

@@ -26,7 +26,7 @@ struct Observations {
     files: u64,
     /// Transactions with unsynced data, by file.
     unsynced: BTreeMap<u64, BTreeSet<TransactionId>>,
-    /// Transactions with some data that has become durable, even if the file was deleted later.
+    /// Transactions for which any data has become durable, even if its file was deleted later.
     durable: BTreeSet<TransactionId>,
     /// Deleted files with their content.
     removed: BTreeMap<String, Vec<u8>>,

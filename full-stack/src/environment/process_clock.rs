@@ -18,7 +18,7 @@ const REAL: u64 = u64::MAX;
 
 /// Simulated nanoseconds since the start of the run.
 static ELAPSED: AtomicU64 = AtomicU64::new(REAL);
-/// The real monotonic time at the start of the run. Simulated time is added to it, so that the monotonic clock never goes back.
+/// The real monotonic time at the start of the run. Simulated time is added to it, so that the monotonic clock never goes backwards.
 static BEGAN: AtomicU64 = AtomicU64::new(0);
 
 /// Switches the clocks to simulated time.

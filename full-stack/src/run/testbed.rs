@@ -1,4 +1,4 @@
-//! The simulated machines and their network. Injects faults, ends each at its time, and restarts machines as a supervisor would.
+//! The simulated machines and their network. Injects faults, ends each one on schedule, and restarts machines as a supervisor would.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -361,7 +361,7 @@ mod tests {
     fn a_killed_machine_loses_power_with_the_others() {
         let mut testbed = Run::new(Plan::of(1), Notes::new(false)).unwrap().testbed;
         let disk = testbed.machines["p1"].journal.disk.clone();
-        // Many files, because each may keep its unsynced data by chance.
+        // Many files, because a single file may keep its unsynced data by chance.
         let names: Vec<String> = (0..32).map(|number| format!("file-{number}")).collect();
         for name in &names {
             disk.create(name).unwrap().write_at(&[1], 0).unwrap();
