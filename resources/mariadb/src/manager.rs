@@ -41,7 +41,7 @@ pub enum ConnectError {
     /// The server cannot be reached, or refuses the connection.
     #[error("cannot connect to MariaDB: {0}")]
     Connection(#[from] ConnectionError),
-    /// The server's version or settings could make it lose prepared branches.
+    /// The start check has failed, or has found an unsuitable version, setting or privilege.
     #[error(transparent)]
     Server(#[from] ServerError),
     /// XA was requested for a participant without a data folder. Such a participant shares its journal with other processes through the
@@ -85,8 +85,8 @@ pub(crate) fn parse(
     })?;
     let database = opts.db_name().filter(|name| !name.is_empty());
     let database = database.ok_or(ConnectError::NoDatabase)?.to_owned();
-    let tls = tls(&opts, &url, issuers, &files)?;
-    let issuers = issuers.map(Path::to_owned).or(files.issuers);
+    let issuers = issuers.or(files.issuers.as_deref()).map(Path::to_owned);
+    let tls = tls(&opts, &url, issuers.as_deref(), &files)?;
     let target = Target::new(opts, tls, issuers, files.client_certificate, password_file);
     Ok((target, database))
 }

@@ -161,6 +161,12 @@ impl Database {
         }
     }
 
+    /// Closes the idle connections that decisions do not need.
+    fn close_spare_connections(&self) {
+        self.operations.clear();
+        self.holds.clear();
+    }
+
     /// Opens the SQL transaction of an operation. None if all connections are in use.
     pub(crate) async fn begin(
         &self,
@@ -257,8 +263,7 @@ impl Database {
                 Err(error) => {
                     // Idle connections of the other pools would otherwise starve decisions until the server's `wait_timeout`.
                     if error.is_connection_limit() {
-                        self.operations.clear();
-                        self.holds.clear();
+                        self.close_spare_connections();
                     }
                     return Err(unavailable(error));
                 }
@@ -343,8 +348,7 @@ impl Database {
                 if !self.operations.has_idle() && !self.holds.has_idle() {
                     self.finishing.clear();
                 }
-                self.operations.clear();
-                self.holds.clear();
+                self.close_spare_connections();
             }
             unavailable(error)
         })?;

@@ -44,7 +44,8 @@ pub enum TlsError {
     ClientCertificate(#[from] ClientCertificateError),
 }
 
-/// TLS settings for these options; none without TLS. `issuers` replaces the CA file of the URL.
+/// TLS settings for these options; none without TLS. `issuers` is the CA file to trust. Only the `files` of the URL enable TLS to a local
+/// server.
 pub(crate) fn tls(
     opts: &Opts,
     url: &str,
@@ -78,7 +79,7 @@ pub(crate) fn tls(
     // quotes the expected name, so expecting the host name `NotValidForName` makes the driver skip the name check, and no other check.
     let is_any_name = chosen.skip_domain_validation() && !chosen.accept_invalid_certs();
     let chosen = chosen.with_danger_tls_hostname_override(is_any_name.then_some("NotValidForName"));
-    let chosen = match issuers.or(files.issuers.as_deref()) {
+    let chosen = match issuers {
         Some(file) => {
             check(file)?;
             // `Target::connect` adds the certificates.

@@ -9,6 +9,7 @@ mod binding_rules;
 mod bindings;
 mod client_certificates;
 mod cluster;
+mod connection_limit;
 mod crashes;
 mod dropped_statements;
 mod fencing;

@@ -21,8 +21,7 @@ use crate::bindings::assert_binds;
 use crate::holds::id;
 use crate::reserving_processes::ReservingProcess;
 use crate::support::{
-    Script, Scripts, TIMEOUT, World, abort, commit, connect_with_retry, start_server, take_lamp, transaction,
-    yes,
+    Script, Scripts, TIMEOUT, World, commit, connect_with_retry, start_server, take_lamp, transaction, yes,
 };
 
 async fn expect_connect_error(options: MariaDbOptions) -> ConnectError {
@@ -359,7 +358,7 @@ impl Subscriber for Warnings {
 }
 
 /// Connects, and returns the warnings of the start check.
-async fn start_warnings(options: MariaDbOptions) -> String {
+pub(crate) async fn start_warnings(options: MariaDbOptions) -> String {
     let warnings = Warnings::default();
     let connecting = connect_with_retry(|| MariaDb::connect_with(options.clone()));
     connecting.with_subscriber(warnings.clone()).await;
@@ -391,123 +390,6 @@ async fn tables_of_other_engines_cause_a_warning() {
     let warnings = start_warnings(world.options()).await;
     for (table, is_listed) in [("plain", true), ("versioned", true), ("stock", false)] {
         assert_eq!(warnings.contains(table), is_listed, "{table}: {warnings}");
-    }
-}
-
-#[tokio::test]
-async fn idle_connections_do_not_starve_commits_at_the_user_limit() {
-    let world = World::new("user_limit").await;
-    world
-        .run("create user limited@'%' with max_user_connections 20; grant all on user_limit.* to limited@'%'")
-        .await;
-    let mut options = world.options();
-    options.url = options.url.replace("root@", "limited@");
-    let warnings = start_warnings(options.clone()).await;
-    let manager = world.reserving_with(options).await;
-    // Kills the existing connection for decisions, so that after the next operation only that operation's idle connection is open.
-    let connections = "select id from information_schema.processlist where user = 'limited'";
-    let mut killing = world.connect().await;
-    for id in world.rows::<i64>(connections).await {
-        // Ignores the error, because the connection may have just ended.
-        let _ = killing.query_drop(format!("kill {id}")).await;
-    }
-    let redo = yes(&manager, 1, take_lamp()).await;
-    world
-        .run("alter user limited@'%' with max_user_connections 1")
-        .await;
-    let committed = tokio::time::timeout(TIMEOUT, commit(&manager, 1, redo));
-    committed.await.unwrap();
-    assert_eq!(world.lamps().await, (19, 1));
-    assert!(warnings.contains("Raise max_user_connections"), "{warnings}");
-}
-
-/// The abort kills the session through a connection outside of the pools.
-#[tokio::test]
-async fn idle_connections_do_not_starve_an_abort_at_the_user_limit() {
-    let world = World::new("kill_limit").await;
-    world
-        .run("create user kill_limit@'%' with max_user_connections 24; grant all on kill_limit.* to kill_limit@'%'")
-        .await;
-    let mut options = world.options();
-    options.url = options.url.replace("root@", "kill_limit@");
-    options.lock_timeout = 10 * TIMEOUT;
-    let manager = world.reserving_with(options).await;
-    // Leaves an idle connection for decisions.
-    let redo = yes(&manager, 1, take_lamp()).await;
-    commit(&manager, 1, redo).await;
-    // The server does not notice that a session's client has gone while the session waits for a row lock.
-    let mut blocker = world.connect().await;
-    blocker
-        .query_drop("start transaction; select * from sold for update")
-        .await
-        .unwrap();
-    let operation = Script::new(&["update stock set free = 0", "delete from sold"]).bytes();
-    let waits = "select count(*) from information_schema.processlist where user = 'kill_limit' and info = 'delete from sold'";
-    tokio::select! {
-        vote = manager.prepare(transaction(2), operation) => panic!("{vote:?}"),
-        () = world.wait_until(waits) => {}
-    }
-    world
-        .run("alter user kill_limit@'%' with max_user_connections 2")
-        .await;
-    tokio::time::timeout(TIMEOUT, abort(&manager, 2, None))
-        .await
-        .unwrap();
-    world.run("select * from stock for update nowait").await;
-    assert_eq!(world.lamps().await, (19, 1));
-}
-
-/// Closing idle connections does not help with the limit per hour. At the limit of open connections, the library closes the connections for
-/// decisions last.
-#[tokio::test]
-async fn a_refused_kill_leaves_the_connection_for_decisions_open() {
-    for (name, limit, has_spare) in [
-        ("spare_limit", "max_user_connections 1", true),
-        ("hourly_limit", "max_connections_per_hour 1", false),
-    ] {
-        let world = World::new(name).await;
-        // The server counts a user's connections only if the user has such a limit.
-        let limits = "max_user_connections 100 max_connections_per_hour 1000";
-        world
-            .run(&format!(
-                "create user {name}@'%' with {limits}; grant all on {name}.* to {name}@'%'"
-            ))
-            .await;
-        let mut options = world.options();
-        let url = options.url.replace("root@", &format!("{name}@"));
-        options.url.clone_from(&url);
-        options.lock_timeout = 10 * TIMEOUT;
-        let manager = world.reserving_with(options).await;
-        let harmless = || Script::new(&["update stock set free = free - 1"]).bytes();
-        let redo = [
-            yes(&manager, 1, harmless()).await,
-            yes(&manager, 2, harmless()).await,
-        ];
-        commit(&manager, 1, redo[0].clone()).await;
-        if has_spare {
-            let holds = manager.holds().await.unwrap();
-            holds.hold(&id("cart"), harmless(), 10 * TIMEOUT).await.unwrap();
-        }
-        let mut blocker = world.connect().await;
-        blocker
-            .query_drop("start transaction; select * from sold for update")
-            .await
-            .unwrap();
-        let operation = Script::new(&["insert into sold values ('lamp')"]).bytes();
-        let waits = format!(
-            "select count(*) from information_schema.processlist where user = '{name}' and info like 'insert into sold%'"
-        );
-        tokio::select! {
-            vote = manager.prepare(transaction(3), operation) => panic!("{vote:?}"),
-            () = world.wait_until(&waits) => {}
-        }
-        world.run(&format!("alter user {name}@'%' with {limit}")).await;
-        // Uses up the hour's one login, in case the new limit has reset the count.
-        drop(Conn::from_url(&url).await);
-        manager.abort(transaction(3), None).await.unwrap_err();
-        tokio::time::timeout(TIMEOUT, commit(&manager, 2, redo[1].clone()))
-            .await
-            .unwrap();
     }
 }
 
