@@ -16,7 +16,7 @@ tests:
             exp_annotations:
               summary: No node leads, so no transaction starts or ends.
               action: >-
-                Start the nodes that are down. If a majority is lost for good, see "Lost majority" in docs/operations/runbook.md.
+                Start the nodes that are down. If a majority is permanently lost, see "Lost majority" in docs/operations/runbook.md.
                 If the cluster was removed or relabelled on purpose, silence this alert for a week.
   # After an outage or a restore the watermark lags far behind for a long time, although cluster time advances.
   - interval: 1m
@@ -84,7 +84,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: relay}
             exp_annotations:
-              summary: 'Keys that wait behind a message that the broker has refused for good: 1.'
+              summary: 'Keys that wait behind a message that the broker has permanently refused: 1.'
               action: '`unanimo messages list` names them: see "Operating" in messages/README.md.'
       - {alertname: UnanimoMessagesSetAside, eval_time: 25m}
       - alertname: UnanimoMessagesSetAside
@@ -153,14 +153,14 @@ tests:
           - exp_labels: {severity: warning, cluster: lasting, instance: a, call: submit}
             exp_annotations:
               summary: a refuses calls of submit, because a limit is reached.
-              action: Find what is slow or unreachable before you raise the limit.
+              action: Find the slow or unreachable participant or node before you raise the limit.
       - alertname: UnanimoDiskSlow
         eval_time: 15m15s
         exp_alerts:
           - exp_labels: {severity: warning, cluster: lasting, instance: a}
             exp_annotations:
               summary: Forced writes of a take up to 497ms.
-              action: Transactions wait for the disks of a majority. Others may use this one, or it is failing.
+              action: Transactions wait for the disks of a majority. Another workload may share this disk, or it is failing.
   # The databases of participants, relays and consumers fail, either once or continuously.
   - interval: 1m
     input_series:

@@ -21,7 +21,7 @@ groups:
         annotations:
           summary: No node leads, so no transaction starts or ends.
           action: >-
-            Start the nodes that are down. If a majority is lost for good, see "Lost majority" in docs/operations/runbook.md.
+            Start the nodes that are down. If a majority is permanently lost, see "Lost majority" in docs/operations/runbook.md.
             If the cluster was removed or relabelled on purpose, silence this alert for a week.
       - alert: UnanimoNodeCutOff
         expr: unanimo_coordinator_leader_known == 0
@@ -55,7 +55,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} addresses of participant {{ $labels.participant }} get no calls; others serve it."
+          summary: "{{ $value }} addresses of participant {{ $labels.participant }} get no calls; its other processes serve them."
           action: A process of the service hangs or is unreachable, and the service still lists it.
       - alert: UnanimoParticipantNotRegistered
         expr: unanimo_participant_registered == 0
@@ -113,7 +113,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} refuses calls of {{ $labels.call }}, because a limit is reached."
-          action: Find what is slow or unreachable before you raise the limit.
+          action: Find the slow or unreachable participant or node before you raise the limit.
       - alert: UnanimoDiskFull
         expr: unanimo_coordinator_disk_available_bytes / unanimo_coordinator_disk_size_bytes < 0.1
         for: 1m
@@ -128,7 +128,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: Forced writes of {{ $labels.instance }} take up to {{ $value | humanizeDuration }}.
-          action: Transactions wait for the disks of a majority. Others may use this one, or it is failing.
+          action: Transactions wait for the disks of a majority. Another workload may share this disk, or it is failing.
       - alert: UnanimoClusterTimeStands
         expr: min by (cluster) (unanimo_coordinator_cluster_time_still_seconds) > 300
         labels: {severity: warning}
@@ -139,7 +139,7 @@ groups:
         expr: unanimo_relay_stopped_keys > 0
         labels: {severity: warning}
         annotations:
-          summary: "Keys that wait behind a message that the broker has refused for good: {{ $value }}."
+          summary: "Keys that wait behind a message that the broker has permanently refused: {{ $value }}."
           action: "`unanimo messages list` names them: see \"Operating\" in messages/README.md."
       - alert: UnanimoNoRelay
         # The relays of an outbox need a `job` of their own. The last clause fires if none of them reports metrics.

@@ -81,13 +81,13 @@ pub enum StartError {
     /// The records contradict each other. No correct participant writes such a journal.
     #[error(
         "the data folder was mixed up or edited, and the cluster refuses older copies of it; docs/operations/runbook.md, \"Lost or \
-         old participant data\", says what can be done: {0}"
+         old participant data\", has the procedure: {0}"
     )]
     Contradiction(#[from] Contradiction),
     /// The generations in the journal do not increase.
     #[error(
         "the data folder was mixed up or edited, and the cluster refuses older copies of it; docs/operations/runbook.md, \"Lost or \
-         old participant data\", says what can be done: start {found} is recorded after start {known}"
+         old participant data\", has the procedure: start {found} is recorded after start {known}"
     )]
     StartsOutOfOrder {
         /// The generation of the earlier record.

@@ -96,7 +96,7 @@ const ALL: [Metric; 24] = [
     gauge_metric(
         STUCK,
         Unit::Count,
-        "Branches that the resource manager cannot finish. Anything but zero is an alarm.",
+        "Branches that the resource manager cannot finish. Alert if nonzero.",
     ),
     gauge_metric(IN_FLIGHT, Unit::Count, "Branches that are not finished."),
     gauge_metric(
@@ -140,7 +140,7 @@ const ALL: [Metric; 24] = [
     counter_metric(DUPLICATES, "Repeated and late messages, which changed nothing."),
     counter_metric(
         VIOLATIONS,
-        "Messages that no correct coordinator sends. Anything but zero is an alarm.",
+        "Messages that no correct coordinator sends. Alert if nonzero.",
     ),
     counter_metric(
         RESOURCE_MANAGER_ERRORS,
@@ -148,7 +148,7 @@ const ALL: [Metric; 24] = [
     ),
     counter_metric(
         JOURNAL_DAMAGES,
-        "Damaged journal files that recovery did not need to read. Anything but zero is an alarm.",
+        "Damaged journal files that recovery did not need to read. Alert if nonzero.",
     ),
 ];
 

@@ -157,7 +157,7 @@ impl Peers {
                 if let Some(omitted) = self.failures.admit() {
                     tracing::warn!(
                         %transaction, address, error = describe(&error), omitted,
-                        "forwarding to another process of the participant failed; if this lasts, check that they can reach each other"
+                        "forwarding to another process of the participant failed; if this persists, check that they can reach each other"
                     );
                 }
                 None
@@ -178,7 +178,7 @@ impl Peers {
             if let Some(omitted) = self.failures.admit() {
                 tracing::warn!(
                     %transaction, omitted,
-                    "vote delayed until the list of the participant's processes is stable; if this lasts, check the database's latency, \
+                    "vote delayed until the list of the participant's processes is stable; if this persists, check the database's latency, \
                      and that each process has its own address"
                 );
             }
@@ -198,7 +198,7 @@ impl Peers {
                     if let Some(omitted) = self.failures.admit() {
                         tracing::warn!(
                             %transaction, address, error = describe(&error), omitted,
-                            "cannot ask another process of the participant for the lost cluster's decision; if this lasts, stop it"
+                            "cannot ask another process of the participant for the lost cluster's decision; if this persists, stop it"
                         );
                     }
                     found = UnappliedDecision::Unknown;

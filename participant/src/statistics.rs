@@ -50,19 +50,17 @@ pub struct Statistics {
     pub bad_contexts: u64,
     /// Repeated and late messages, which changed nothing.
     pub duplicates: u64,
-    /// Messages refused because no correct coordinator sends them. Anything but zero is an alarm (R9).
+    /// Messages refused because no correct coordinator sends them. Alert if nonzero (R9).
     pub violations: u64,
     /// New transactions refused because their ids lie below the watermark (R7).
     pub expired: u64,
-    /// Watermarks ignored because they lie too far ahead of this participant's clock. Anything but zero is an
-    /// alarm.
+    /// Watermarks ignored because they lie too far ahead of this participant's clock. Alert if nonzero.
     pub watermarks_ignored: u64,
     /// New transactions refused because a limit was reached.
     pub overloads: u64,
     /// Calls of the resource manager that returned `Unavailable` or panicked.
     pub resource_manager_errors: u64,
-    /// Damaged parts of the journal that recovery did not need to read, and that the background check found later. Anything but zero is an
-    /// alarm (R10).
+    /// Damaged parts of the journal that recovery did not need to read, and that the background check found later. Alert if nonzero (R10).
     pub journal_damages: u64,
     /// Whether the cluster has confirmed the registration of this start.
     pub registered: bool,

@@ -229,7 +229,7 @@ const ALL: [Metric; 38] = {
             ALARMS,
             Counter,
             Unit::Count,
-            "Protocol violations that this node has detected. Anything but zero is an alarm.",
+            "Protocol violations that this node has detected. Alert if nonzero.",
         ),
         metric(
             PARTICIPANT_FAILING,

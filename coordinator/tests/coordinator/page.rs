@@ -95,10 +95,10 @@ fn the_page_fails_over_and_reports_a_killed_leader() {
     drop(page);
     until("the stale-data warning", || {
         let text = browser.text();
-        text.contains("No news since") && text.contains("unanimo page does not answer: start it again")
+        text.contains("No update since") && text.contains("unanimo page does not answer: start it again")
     });
     assert_eq!(
-        browser.evaluate(&format!("{announced}.startsWith('No news since')")),
+        browser.evaluate(&format!("{announced}.startsWith('No update since')")),
         true
     );
     assert_incomplete_statuses_render(&mut browser);

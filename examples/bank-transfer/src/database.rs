@@ -167,7 +167,7 @@ impl Database {
         )
     }
 
-    /// The number of transactions that the database still has prepared (PostgreSQL) or holds reservations for (MariaDB).
+    /// The number of transactions that the database still has prepared (PostgreSQL) or holds reservations for (MariaDB: a lower bound).
     pub async fn prepared(&self) -> Result<u64, DatabaseError> {
         let count = async |from: &str| {
             let rows = self.query(&format!("select count(*) from {from}")).await?;

@@ -62,7 +62,7 @@ pub enum ServiceError {
     /// The ledger is damaged, and cannot be rebuilt.
     #[error(
         "the ledger was damaged; the damaged files were moved to {}. The cluster refuses older copies of the data folder; \
-         docs/operations/runbook.md, \"Lost or old participant data\", says what can be done",
+         docs/operations/runbook.md, \"Lost or old participant data\", has the procedure",
         set_aside.display()
     )]
     SetAside {

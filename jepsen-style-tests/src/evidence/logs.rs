@@ -12,10 +12,11 @@ use crate::history::Tx;
 /// The text that the standard library prints for a panic.
 const PANIC: &str = "panicked at";
 /// The messages that coordinators and participants log when they detect a protocol violation.
-const ALARMS: [&str; 3] = [
-    "a rule of the protocol was broken",
+const ALARMS: [&str; 4] = [
+    "protocol violation; nothing was changed",
     "message refused: it violates the protocol",
     // Logged by earlier versions.
+    "a rule of the protocol was broken",
     "a message was refused",
 ];
 /// The messages that a participant logs when its database has lost a promise.

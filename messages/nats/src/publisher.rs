@@ -125,7 +125,7 @@ pub(crate) async fn stream_of(connection: &Connection, topic: &str) -> Result<St
              {OTHER_DOMAIN}"
         )),
         _ if successors(error.source(), |&cause| cause.source()).any(is_transient) => Failure::Unavailable(format!(
-            "JetStream request failed ({error}): it may be electing a leader; if this lasts, check the server's log"
+            "JetStream request failed ({error}): it may be electing a leader; if this persists, check the server's log"
         )),
         _ => Failure::Unavailable(format!(
             "JetStream request failed ({error}): enable it with jetstream {{}} in the server's configuration, and for the account. \

@@ -15,7 +15,7 @@ const TOMBSTONE_BYTES: usize = 1024 + 256;
 
 /// The remedy for a damaged journal. Unlike a coordinator's log, the journal has no replica.
 const REPAIR: &str = "The journal cannot be rebuilt, and the cluster refuses stale copies of the data folder; \
-                      docs/operations/runbook.md, \"Lost or old participant data\", says what can be done. \
+                      docs/operations/runbook.md, \"Lost or old participant data\", has the procedure. \
                       Never delete or edit the file.";
 
 /// Opens the journal, and reads the part that the branch table does not cover. Reads the whole journal if the bookmark is missing or

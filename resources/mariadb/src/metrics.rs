@@ -40,12 +40,12 @@ impl Metrics {
         describe_gauge!(
             LOST,
             Unit::Count,
-            "Promises that the server has lost. Anything but zero is an alarm."
+            "Promises that the server has lost. Alert if nonzero."
         );
         describe_gauge!(
             REAPPEARED,
             Unit::Count,
-            "Ended promises that have reappeared at the server. Anything but zero is an alarm."
+            "Ended promises that have reappeared at the server. Alert if nonzero."
         );
         describe_counter!(
             GROUP_COMMITS,

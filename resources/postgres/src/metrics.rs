@@ -39,12 +39,12 @@ impl Metrics {
         describe_gauge!(
             LOST,
             Unit::Count,
-            "Promises that the server has lost. Anything but zero is an alarm."
+            "Promises that the server has lost. Alert if nonzero."
         );
         describe_gauge!(
             REAPPEARED,
             Unit::Count,
-            "Orphaned prepared transactions or reservations. Anything but zero is an alarm."
+            "Orphaned prepared transactions or reservations. Alert if nonzero."
         );
         describe_counter!(
             FAILED_SWEEPS,

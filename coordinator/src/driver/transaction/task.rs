@@ -358,7 +358,7 @@ impl TransactionTask {
             TransactionEffect::Ignored(why) => tracing::trace!(transaction = %tx, ?why, "ignored"),
             TransactionEffect::Alarm(violation) => {
                 metrics::count_alarm(Alarm::DecisionChanged);
-                tracing::error!(transaction = %tx, %violation, "a rule of the protocol was broken; nothing was changed");
+                tracing::error!(transaction = %tx, %violation, "protocol violation; nothing was changed");
             }
         }
     }

@@ -70,7 +70,7 @@ pub enum BankProcessError {
     /// The accounts are damaged, and cannot be rebuilt.
     #[error(
         "the accounts were damaged; the damaged files were moved to {}. The cluster refuses older copies of the data folder; \
-         docs/operations/runbook.md, \"Lost or old participant data\", says what can be done",
+         docs/operations/runbook.md, \"Lost or old participant data\", has the procedure",
         set_aside.display()
     )]
     Damaged {
