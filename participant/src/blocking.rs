@@ -48,18 +48,18 @@ mod tests {
             .build()
             .unwrap();
         let (begun, has_begun) = mpsc::channel();
-        let (go_on, may_go_on) = mpsc::channel::<()>();
+        let (resume, resumed) = mpsc::channel::<()>();
         let (ended, has_ended) = mpsc::channel();
         runtime.spawn(async move {
             let _ends = EndReporter(ended);
             begun.send(()).unwrap();
             // The worker blocks here while the runtime shuts down.
-            may_go_on.recv().unwrap();
+            resumed.recv().unwrap();
             run_blocking(DiskExecutor::Threads, || ()).await;
         });
         has_begun.recv().unwrap();
         runtime.shutdown_background();
-        go_on.send(()).unwrap();
+        resume.send(()).unwrap();
         assert!(!has_ended.recv().unwrap(), "the task panicked");
     }
 

@@ -83,7 +83,7 @@ counted! {
     ProposalLostWithItsLeader "proposal_lost_with_its_leader";
     ProposalTimedOut "proposal_timed_out";
     TimedOutProposalApplied "timed_out_proposal_applied";
-    TwoLeadersAtOnce "two_leaders_at_once";
+    ConcurrentLeaders "two_leaders_at_once";
     SnapshotInstalled "snapshot_installed";
     EntriesAppliedAgain "entries_applied_again";
     StaleLeaderFoundOut "stale_leader_found_out";

@@ -27,7 +27,7 @@ pub(crate) struct Run<S: Service> {
     running: Option<RunningService<S::Manager>>,
     schedule: Schedule,
     /// Whether the schedule may cut the power after replies. A rule can turn this off.
-    cuts_answers: bool,
+    crashes_after_replies: bool,
     /// How many power cuts and duplicate messages the schedule has injected.
     interventions: u32,
     /// The write of the participant's disk at which the power will be cut.
@@ -59,7 +59,7 @@ impl<S: Service> Run<S> {
             world,
             running: None,
             schedule,
-            cuts_answers: true,
+            crashes_after_replies: true,
             interventions: 0,
             journal_cut: None,
             trigger_armed: false,
@@ -127,11 +127,11 @@ impl<S: Service> Run<S> {
 
     /// Stops cutting the power after replies: the rule cuts it explicitly.
     pub(crate) fn stop_crashes_after_answers(&mut self) {
-        self.cuts_answers = false;
+        self.crashes_after_replies = false;
     }
 
     fn cuts_after_answers(&self) -> bool {
-        self.cuts_answers && self.schedule.cuts_after_answers()
+        self.crashes_after_replies && self.schedule.cuts_after_answers()
     }
 
     /// Cuts the power; the next message restarts the service.

@@ -27,7 +27,7 @@ struct Switch {
 struct Power {
     off_at: Option<u64>,
     /// Whether all changes made before the power cut become durable.
-    writes_out: bool,
+    flushes_at_power_off: bool,
     is_off: bool,
     crashed: Option<watch::Sender<bool>>,
 }
@@ -59,7 +59,7 @@ impl Storage {
     /// Makes all changes before the power cut durable, as if the table had written them back in the background. So the
     /// tests include a crash between any two dependent writes.
     pub(crate) fn write_out_at_power_off(&self) {
-        self.power(|power| power.writes_out = true);
+        self.power(|power| power.flushes_at_power_off = true);
     }
 
     pub(crate) fn is_off(&self) -> bool {
@@ -84,16 +84,16 @@ impl Storage {
 
     fn write(&self) -> Result<(), TableError> {
         let write = self.switch.writes.fetch_add(1, Ordering::SeqCst);
-        let writes_out = self.power(|power| {
+        let flushes_at_power_off = self.power(|power| {
             if power.off_at.is_some_and(|off_at| write >= off_at) {
                 power.is_off = true;
                 if let Some(crashed) = &power.crashed {
                     crashed.send_replace(true);
                 }
             }
-            power.is_off && power.writes_out
+            power.is_off && power.flushes_at_power_off
         });
-        if writes_out {
+        if flushes_at_power_off {
             self.table.checkpoint()?;
         }
         self.read()

@@ -63,7 +63,7 @@ impl OwnAddress {
         // Cancel safe: each branch returns only if this process must exit.
         let reason = tokio::select! {
             reason = self.keep_listed() => reason,
-            reason = self.until_original_found() => reason,
+            reason = self.wait_for_original() => reason,
         };
         self.nodes.replica.stop_as_stale_copy(reason);
     }
@@ -96,7 +96,7 @@ impl OwnAddress {
 
     /// Waits until the other nodes show that this process runs from the old folder of a member that has moved. Returns the reason why this
     /// process must exit.
-    async fn until_original_found(&self) -> String {
+    async fn wait_for_original(&self) -> String {
         loop {
             sleep(POLL_INTERVAL).await;
             if self.nodes.replica.has_live_leader() {

@@ -376,7 +376,7 @@ impl DriverState {
             let page = page.into_iter();
             let named = page.filter(|(_, record)| record.unacknowledged.contains(participant));
             // Checks the transactions concurrently, so that a page takes only as long as its slowest transaction.
-            let checked = named.map(|(transaction, _)| self.unless_acknowledged(transaction, participant));
+            let checked = named.map(|(transaction, _)| self.filter_unacknowledged(transaction, participant));
             let open = try_join_all(checked).await?;
             if let Some(open) = open.into_iter().flatten().next() {
                 return Ok(Some(open));
@@ -387,7 +387,7 @@ impl DriverState {
     /// Returns the transaction, unless the participant has acknowledged its decision. A transaction's task records all acknowledgements
     /// together once the last one arrives. This method records those received so far without waiting, because the next leader would
     /// otherwise redeliver the decision to the removed participant, which it cannot reach.
-    async fn unless_acknowledged(
+    async fn filter_unacknowledged(
         &self,
         transaction: TransactionId,
         participant: &ParticipantId,

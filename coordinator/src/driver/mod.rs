@@ -82,7 +82,7 @@ impl Driver {
         quorum_timeout: Duration,
     ) -> Self {
         let shared = Arc::new(DriverState::start(cluster, config, replica, connector, sources));
-        let leading = takeover::lead_whenever_elected(Arc::downgrade(&shared), quorum_timeout);
+        let leading = takeover::run_leader_loop(Arc::downgrade(&shared), quorum_timeout);
         let leading = shared.tasks.until_cancelled(leading);
         shared
             .tasks

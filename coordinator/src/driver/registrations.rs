@@ -86,7 +86,7 @@ impl Driver {
                 known.witness.generation,
                 known.witness.position,
                 known.addresses,
-                why_outdated(&known.addresses, &offered.addresses),
+                outdated_reason(&known.addresses, &offered.addresses),
             ))),
             other => unreachable!("unexpected result of a registration: {other:?}"),
         }
@@ -128,7 +128,7 @@ impl Driver {
 }
 
 /// The likely cause of an outdated registration, and the remedy.
-fn why_outdated(known: &Addresses, offered: &Addresses) -> String {
+fn outdated_reason(known: &Addresses, offered: &Addresses) -> String {
     let switched = |before: &str| {
         format!(
             "it last ran {before} a data folder. Start it that way again; docs/postgres.md says how to switch"

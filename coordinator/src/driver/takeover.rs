@@ -19,7 +19,7 @@ const SWEEP_INTERVAL: Duration = Duration::from_secs(2);
 const PAGE: usize = 256;
 
 /// Runs the takeover, the sweep and retention in every term in which this node is elected, until the driver is dropped.
-pub(super) async fn lead_whenever_elected(weak: Weak<DriverState>, quorum_timeout: Duration) {
+pub(super) async fn run_leader_loop(weak: Weak<DriverState>, quorum_timeout: Duration) {
     let Some(mut leadership) = weak.upgrade().map(|shared| shared.replica.leadership()) else {
         return;
     };

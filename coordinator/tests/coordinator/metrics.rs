@@ -134,7 +134,7 @@ async fn a_vote_of_a_non_member_is_not_counted_as_a_vote() {
     let a = TestParticipant::start(&cluster, "a").await;
     let b = TestParticipant::start(&cluster, "b").await;
     // Another participant replies at the address of `b`.
-    b.change(|b| b.poses_as = Some("c".to_owned()));
+    b.change(|b| b.reply_name = Some("c".to_owned()));
     let transaction = new_transaction();
     let client = cluster.coordinator(0).await;
     metrics.counter_deltas();
@@ -148,7 +148,7 @@ async fn a_vote_of_a_non_member_is_not_counted_as_a_vote() {
     })
     .await;
     assert!(is_undecided(&cluster, 0, transaction).await);
-    b.change(|b| b.poses_as = None);
+    b.change(|b| b.reply_name = None);
     submitted.await.unwrap();
     b.until_received(&ReceivedMessage::Commit {
         transaction: transaction.to_string(),
@@ -168,7 +168,7 @@ async fn an_acknowledgement_from_a_non_member_is_ignored() {
         .unwrap();
     a.change(|a| {
         a.acknowledges = true;
-        a.poses_as = Some("c".to_owned());
+        a.reply_name = Some("c".to_owned());
     });
     eventually("the reply is ignored", async || {
         let name = "replies_refused_total{reason=wrong_sender,reply=acknowledgement}";
@@ -176,7 +176,7 @@ async fn an_acknowledgement_from_a_non_member_is_ignored() {
     })
     .await;
     assert_eq!(cluster.status(0).await.completing, 1);
-    a.change(|a| a.poses_as = None);
+    a.change(|a| a.reply_name = None);
     eventually("the decision is acknowledged", async || {
         cluster
             .poll_status(0)

@@ -196,7 +196,7 @@ async fn faulty_replies_of_a_participant_are_logged_and_reported() {
             "field vote is missing",
         ),
         (
-            |a| a.poses_as = Some("b".to_owned()),
+            |a| a.reply_name = Some("b".to_owned()),
             Health::FaultyReplies,
             "participant b",
         ),

@@ -224,7 +224,7 @@ async fn a_connection_that_leads_to_another_service_is_replaced() {
         let other = TestParticipant::start_unregistered("other").await;
         other.change(|other| {
             other.refuses = refuses;
-            other.poses_as = Some("other".to_owned());
+            other.reply_name = Some("other".to_owned());
         });
         let member = TestParticipant::start_unregistered(name).await;
         let (stale_name, _) = load_balancer::start(other.address(), Some(member.address())).await;

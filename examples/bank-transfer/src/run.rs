@@ -161,7 +161,7 @@ async fn start(options: &Options, progress: &Progress) -> Result<Cluster, Proble
         .into_iter()
         .map(|database| (database.bank(), database))
         .collect();
-    let certificates = match options.programs.all_speak_tls() {
+    let certificates = match options.programs.all_support_tls() {
         true => Some(certificates::make(options.folder.join("certificates"))?),
         false => None,
     };

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use super::Case;
-use crate::history::{Action, Answer, CLIENT_GONE, Call, Event, Kind, REFUSED_LATER, Step, Tx};
+use crate::history::{Action, Answer, CLIENT_CANCELLED, Call, Event, Kind, REFUSED_LATER, Step, Tx};
 use crate::store::LOCKED;
 
 /// Every transaction in the history, with its evidence.
@@ -68,7 +68,7 @@ impl<'a> Attempt<'a> {
     /// Whether the client cancelled the operation on purpose.
     pub(super) fn was_cancelled(&self) -> bool {
         let error = self.completed.and_then(|event| event.error.as_deref());
-        error.is_some_and(|error| error.contains(CLIENT_GONE))
+        error.is_some_and(|error| error.contains(CLIENT_CANCELLED))
     }
 
     /// Whether a store refused the operation because of another transaction's lock.

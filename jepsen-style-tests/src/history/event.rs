@@ -19,7 +19,7 @@ impl Tx {
 }
 
 /// Part of the error of an operation that its client cancelled on purpose. Stored histories contain this text.
-pub(crate) const CLIENT_GONE: &str = "the client went away";
+pub(crate) const CLIENT_CANCELLED: &str = "the client went away";
 /// In an error text, separates the first call's unknown outcome from the refusal of its retry. Stored histories contain this text.
 pub(crate) const REFUSED_LATER: &str = "; then it was refused: ";
 

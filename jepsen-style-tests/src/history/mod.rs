@@ -8,5 +8,5 @@ mod event;
 mod recorder;
 
 pub use event::{Action, Answer, Call, Event, Kind, Process, Step, Style, Tx};
-pub(crate) use event::{CLIENT_GONE, REFUSED_LATER};
+pub(crate) use event::{CLIENT_CANCELLED, REFUSED_LATER};
 pub use recorder::{History, HistoryError, PendingCall, Recorder};

@@ -23,10 +23,10 @@ const UNANSWERED: u32 = 2;
 const AFTER_BEGIN: u32 = 1;
 /// One out of this many operations is an audit. It locks all accounts, and stalls the other clients for about a second, so more frequent
 /// audits would mostly replace transfers by lock timeouts.
-const ONE_AUDITS_IN: u32 = 400;
+const AUDIT_ONE_IN: u32 = 400;
 /// The client crashes in one out of this many operations, and its locks are held until the deadline. This is kept rare, because those locks
 /// block other clients.
-const ONE_LEAVES_LOCKS_IN: u32 = 400;
+const CRASH_ONE_IN: u32 = 400;
 /// At the first participant, one in this many choices is forced to the hot account.
 const HOT_IN: u32 = 16;
 
@@ -59,12 +59,12 @@ impl Workload for Bank {
 
 impl Work for BankClient {
     fn next(&mut self) -> Request {
-        if self.random.random_ratio(1, ONE_LEAVES_LOCKS_IN) {
+        if self.random.random_ratio(1, CRASH_ONE_IN) {
             return Request::One(
                 ClientRequest::from(self.interactive_transfer()).crash(ClientCrash::AfterCalls),
             );
         }
-        if self.random.random_ratio(1, ONE_AUDITS_IN) {
+        if self.random.random_ratio(1, AUDIT_ONE_IN) {
             return audit(self.layout).into();
         }
         let mut choice = PercentChoice::draw(&mut self.random);

@@ -28,7 +28,7 @@ const UNANSWERED: u32 = 2;
 const AFTER_BEGIN: u32 = 2;
 /// The client crashes in one out of this many operations, and its locks are held until the deadline. This is kept rare, because those locks
 /// block other clients.
-const ONE_LEAVES_LOCKS_IN: u32 = 200;
+const CRASH_ONE_IN: u32 = 200;
 
 /// The booking workload. Sold items are counted in cells of their own, so that every transaction adds up to zero. Some cards have too
 /// little credit, and some clients crash.
@@ -102,7 +102,7 @@ impl Workload for Booking {
 impl Work for Traveller {
     fn next(&mut self) -> Request {
         self.pending = PendingOperation::Nothing;
-        if self.random.random_ratio(1, ONE_LEAVES_LOCKS_IN) {
+        if self.random.random_ratio(1, CRASH_ONE_IN) {
             return Request::One(ClientRequest::from(self.book()).crash(ClientCrash::AfterCalls));
         }
         let mut choice = PercentChoice::draw(&mut self.random);

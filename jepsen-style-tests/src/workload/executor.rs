@@ -19,7 +19,7 @@ use unanimo_proto::transport::BadAddress;
 use super::{ClientCrash, ClientRequest, Request, Work};
 use crate::cluster::{Addresses, CLUSTER, Caller, Cluster, Connections, Member};
 use crate::history::{
-    Action, Answer, CLIENT_GONE, Call, PendingCall, Process, REFUSED_LATER, Recorder, Step, Style, Tx,
+    Action, Answer, CLIENT_CANCELLED, Call, PendingCall, Process, REFUSED_LATER, Recorder, Step, Style, Tx,
 };
 use crate::wire::{Add, Read, Steps, step};
 
@@ -390,7 +390,7 @@ pub(super) fn outcome_of(decision: Decision) -> Outcome {
 }
 
 pub(super) fn unanswered_outcome() -> Outcome {
-    Outcome::Info(format!("{CLIENT_GONE} without waiting for an answer"))
+    Outcome::Info(format!("{CLIENT_CANCELLED} without waiting for an answer"))
 }
 
 /// Groups steps by participant, sorted by name.

@@ -7,7 +7,7 @@ use unanimo_client::{CommitError, Decision, InteractiveTransaction};
 
 use super::executor::{Outcome, outcome_of, to_wire, unanswered_outcome};
 use super::{ClientCrash, Executor};
-use crate::history::{Action, Answer, CLIENT_GONE, Step, Tx};
+use crate::history::{Action, Answer, CLIENT_CANCELLED, Step, Tx};
 use crate::wire::ExecuteRequest;
 use crate::wire::store_client::StoreClient;
 
@@ -34,7 +34,7 @@ impl Executor {
             Ok(interactive) => interactive,
             // The short deadline may expire on a busy machine, or while the cluster has no leader.
             Err(error) if is_abandoned => {
-                return Outcome::Fail(None, format!("{CLIENT_GONE} before it began: {error}"));
+                return Outcome::Fail(None, format!("{CLIENT_CANCELLED} before it began: {error}"));
             }
             // A definite failure: even if the coordinator has generated an id, no participant has joined.
             Err(error) => return Outcome::Fail(None, error.to_string()),
@@ -91,7 +91,7 @@ impl Executor {
 fn abandon(transaction: InteractiveTransaction, when: &str) -> Outcome {
     // Dropping the transaction would send an Abort, which a crashed client cannot send.
     std::mem::forget(transaction);
-    Outcome::Fail(None, format!("{CLIENT_GONE} {when}"))
+    Outcome::Fail(None, format!("{CLIENT_CANCELLED} {when}"))
 }
 
 async fn commit(transaction: InteractiveTransaction, timeout: Duration) -> Outcome {

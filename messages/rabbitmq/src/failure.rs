@@ -5,7 +5,7 @@ use lapin::{Error, ErrorKind};
 use unanimo_messages::broker::Failure;
 
 /// Translates an error of a connection attempt.
-pub(crate) fn of_connecting(error: &Error, address: &str, user: &str) -> Failure {
+pub(crate) fn connect_failure(error: &Error, address: &str, user: &str) -> Failure {
     match reply(error) {
         Some((AMQPErrorKind::Soft(AMQPSoftError::ACCESSREFUSED), _)) => Failure::Refused(format!(
             "RabbitMQ at {address} rejected the login of {user}: check the credentials"
@@ -21,7 +21,7 @@ pub(crate) fn of_connecting(error: &Error, address: &str, user: &str) -> Failure
 }
 
 /// Translates an error of a publish.
-pub(crate) fn of_publishing(error: &Error) -> Failure {
+pub(crate) fn publish_failure(error: &Error) -> Failure {
     match reply(error) {
         Some((AMQPErrorKind::Soft(AMQPSoftError::PRECONDITIONFAILED), text)) => Failure::Refused(format!(
             "{text}. Send a smaller message, or raise max_message_size in rabbitmq.conf"
@@ -41,7 +41,7 @@ pub(crate) fn of_publishing(error: &Error) -> Failure {
 }
 
 /// Translates an error of a subscription.
-pub(crate) fn of_consuming(error: &Error, queue: &str) -> Failure {
+pub(crate) fn consume_failure(error: &Error, queue: &str) -> Failure {
     match reply(error) {
         Some((AMQPErrorKind::Soft(AMQPSoftError::NOTFOUND), text)) if text.contains("no queue") => {
             Failure::Refused(missing_queue(queue))
@@ -93,7 +93,7 @@ mod tests {
     fn a_queue_whose_node_is_down_is_not_reported_as_missing() {
         let not_found = |text: &str| {
             let reply = AMQPError::new(AMQPErrorKind::Soft(AMQPSoftError::NOTFOUND), text.into());
-            of_consuming(&ErrorKind::ProtocolError(reply).into(), "orders")
+            consume_failure(&ErrorKind::ProtocolError(reply).into(), "orders")
         };
         let missing = not_found("NOT_FOUND - no queue 'orders' in vhost '/'");
         assert_eq!(missing, Failure::Refused(missing_queue("orders")));

@@ -163,7 +163,7 @@ impl ChannelPool {
         };
         let publish = channel.basic_publish(exchange, topic, options, payload, properties);
         let confirmed = async { publish.await?.await }.await;
-        let confirmation = confirmed.map_err(|error| failure::of_publishing(&error))?;
+        let confirmation = confirmed.map_err(|error| failure::publish_failure(&error))?;
         self.idle().push(channel);
         Ok(confirmation)
     }

@@ -97,7 +97,7 @@ impl Subscription {
             channel.basic_consume(name, "".into(), options, arguments).await
         };
         let consumer = target.with_timeout(consume).await?;
-        let consumer = consumer.map_err(|error| failure::of_consuming(&error, queue))?;
+        let consumer = consumer.map_err(|error| failure::consume_failure(&error, queue))?;
         connection.keep(consumer.clone());
         Ok(Self { consumer, connection })
     }
@@ -132,7 +132,7 @@ impl Subscriber for RabbitMqSubscriber {
                 let message = properties::read(delivery);
                 return Ok(Delivery { message, receipt });
             }
-            Some(Err(error)) => failure::of_consuming(&error, &self.queue),
+            Some(Err(error)) => failure::consume_failure(&error, &self.queue),
             None => Failure::Unavailable(format!(
                 "RabbitMQ has ended the subscription to {}: its node has stopped, or the queue was deleted",
                 self.queue
@@ -151,7 +151,7 @@ impl Subscriber for RabbitMqSubscriber {
                 Ok(false) => Some(Failure::Unavailable(
                     "the connection of this delivery was lost; RabbitMQ redelivers the message".to_owned(),
                 )),
-                Err(error) => Some(failure::of_consuming(&error, &self.queue)),
+                Err(error) => Some(failure::consume_failure(&error, &self.queue)),
             });
         failure.map_or(Ok(()), |failure| Err(failure.into()))
     }

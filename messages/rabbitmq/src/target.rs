@@ -128,7 +128,7 @@ impl Target {
             ConnectionProperties::default().with_connection_name("unanimo".into()),
         );
         let connection = connected.await.map_err(|error| {
-            failure::of_connecting(&error, &self.address(), &self.uri.authority.userinfo.username)
+            failure::connect_failure(&error, &self.address(), &self.uri.authority.userinfo.username)
         })?;
         Ok(Connection::new(connection, abort))
     }

@@ -12,7 +12,7 @@ use super::assemble::assemble;
 use crate::blocking::on_blocking_thread;
 use crate::lifecycle::StartGuard;
 use crate::resource_manager::AnyResourceManager;
-use crate::storage::{RecentEnds, VolatileDisk};
+use crate::storage::{RecentOutcomes, VolatileDisk};
 use crate::{DiskExecutor, Parts, ResourceManager, StartError, StartOptions};
 
 impl Participant {
@@ -134,7 +134,10 @@ impl Participant {
         if manager.shared_journal().is_none() {
             return Err(StartError::NoJournal);
         }
-        let parts = real_parts(Arc::new(VolatileDisk::default()), Arc::new(RecentEnds::default()));
+        let parts = real_parts(
+            Arc::new(VolatileDisk::default()),
+            Arc::new(RecentOutcomes::default()),
+        );
         assemble(start, parts, manager).await
     }
 

@@ -12,4 +12,4 @@ mod volatile;
 pub(crate) use branch_table::BranchTable;
 pub(crate) use replay::ReplayResult;
 pub(crate) use store::Store;
-pub(crate) use volatile::{RecentEnds, VolatileDisk};
+pub(crate) use volatile::{RecentOutcomes, VolatileDisk};

@@ -96,15 +96,15 @@ impl DiskFile for VolatileFile {
 /// A table that drops its lowest keys when it is full. Those are the bookmark, which recovery never reads from this table, and the oldest
 /// transactions.
 #[derive(Default)]
-pub(crate) struct RecentEnds(Mutex<BTreeMap<Vec<u8>, Vec<u8>>>);
+pub(crate) struct RecentOutcomes(Mutex<BTreeMap<Vec<u8>, Vec<u8>>>);
 
-impl RecentEnds {
+impl RecentOutcomes {
     fn entries(&self) -> MutexGuard<'_, BTreeMap<Vec<u8>, Vec<u8>>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Table for RecentEnds {
+impl Table for RecentOutcomes {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, TableError> {
         Ok(self.entries().get(key).cloned())
     }

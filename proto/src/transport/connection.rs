@@ -62,7 +62,7 @@ impl<IO> Connection<IO> {
     /// send a call.
     pub(super) fn assign_role(mut self, role: RoleKind) -> io::Result<Self> {
         match role {
-            RoleKind::Node => self.slot.give_to_node(),
+            RoleKind::Node => self.slot.assign_to_node(),
             RoleKind::Participant | RoleKind::Client | RoleKind::Operator => self.slot.keep()?,
         }
         Ok(self)

@@ -129,7 +129,7 @@ impl ConnectionSlots {
 
 impl ConnectionSlot {
     /// Keeps the slot for a peer that has proved to be a node.
-    pub(super) fn give_to_node(&mut self) {
+    pub(super) fn assign_to_node(&mut self) {
         let mut taken = self.slots.taken();
         taken.leave(self.peer, self.holder);
         self.holder = SlotHolder::Node;

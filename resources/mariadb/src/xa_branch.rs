@@ -56,7 +56,7 @@ impl XaBranches {
                 (session, call)
             }
             None => {
-                self.free_a_connection().await;
+                self.detach_one_prepared().await;
                 let start = format!("xa start {}; {SET_GUARD}", self.xa_id(transaction));
                 match self.database.begin(transaction, &start, deadline).await? {
                     Some(begun) => begun,
@@ -116,7 +116,7 @@ impl XaBranches {
         call.finish(Some(Branch::Promised(Some(session))));
         // Called after `finish`, which makes this connection closable. An operation may already be waiting for the pool, because it
         // found no connection to close.
-        self.free_a_connection().await;
+        self.detach_one_prepared().await;
         let redo = Redo::Prepared(self.database.names().incarnation).to_bytes();
         Ok(Preparation::Yes { redo })
     }
@@ -133,7 +133,7 @@ impl XaBranches {
                 .await?;
             // If the branch is missing, an earlier call has committed it, or it was rolled back by hand. An OK does not prove the commit
             // either, because a proxy may have reset the connection that prepared the branch. So only the mark proves the commit.
-            if !self.database.keep_mark(transaction).await? {
+            if !self.database.rewrite_mark(transaction).await? {
                 self.database.branches().remove(transaction);
                 return Err(ResourceError::promise_lost(format!(
                     "MariaDB has neither the prepared branch {branch} nor its mark"
@@ -253,7 +253,7 @@ impl XaBranches {
                      name, end that process"
                 }
                 false => {
-                    self.list_again(branch).await?;
+                    self.reregister_xid(branch).await?;
                     "the server has not detached it from its closed connection yet"
                 }
             };
@@ -269,7 +269,7 @@ impl XaBranches {
     /// Prepares a second branch with the same id, and closes its connection. The id stays on the list, and InnoDB drops the second branch,
     /// because it has changed nothing. The second branch tries to insert an existing row: if it did not write at all, the server
     /// would answer the next `XA COMMIT` by rolling back the first branch.
-    async fn list_again(&self, branch: &str) -> Result<(), ResourceError> {
+    async fn reregister_xid(&self, branch: &str) -> Result<(), ResourceError> {
         let insert = table::insert_placeholder(self.database.names());
         let session = self.database.begin_finishing(&insert).await?;
         let prepare = format!("xa start {branch}; {insert}; xa end {branch}; xa prepare {branch}");
@@ -281,7 +281,7 @@ impl XaBranches {
     }
 
     /// Closes the connection of a promised branch if the pool for operations is exhausted.
-    async fn free_a_connection(&self) {
+    async fn detach_one_prepared(&self) {
         if self.database.is_exhausted() {
             self.close(|| self.database.branches().take_any_prepared()).await;
         }

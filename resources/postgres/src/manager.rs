@@ -233,7 +233,7 @@ impl<D: Driver> ResourceManager for PostgresManager<D> {
         match is_one_shot {
             true => {
                 self.database
-                    .unless_repeated(PromiseKind::Prepared, transaction, vote)
+                    .check_repetition(PromiseKind::Prepared, transaction, vote)
                     .await
             }
             false => Ok(vote),

@@ -196,7 +196,7 @@ impl World {
         // A node that has crashed does not count as a leader.
         let count = self.coordinators.len();
         if (0..count).filter(|node_index| self.leads(*node_index)).count() > 1 {
-            self.observer.sometimes(Sometimes::TwoLeadersAtOnce);
+            self.observer.sometimes(Sometimes::ConcurrentLeaders);
         }
         self.propose(node_index, None, None);
         self.set_timer(node, self.knobs.heartbeat_ms * MS, Timer::Heartbeat { term });

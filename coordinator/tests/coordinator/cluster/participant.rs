@@ -72,7 +72,7 @@ pub(crate) struct Behaviour {
     /// The generation in its votes.
     pub(crate) generation: u64,
     /// Replaces its name in votes and acknowledgements.
-    pub(crate) poses_as: Option<String>,
+    pub(crate) reply_name: Option<String>,
     /// Refuses every Prepare for this reason.
     pub(crate) refuses: Option<ErrorReason>,
     /// Leaves the vote out of its replies.
@@ -140,7 +140,7 @@ impl TestParticipant {
             violations: 0,
             acknowledges_at: None,
             generation: 1,
-            poses_as: None,
+            reply_name: None,
             refuses: None,
             omits_vote: false,
             has_streams: true,
@@ -227,9 +227,9 @@ impl TestParticipant {
         self.received.lock().unwrap().push(message);
     }
 
-    /// The participant name to put in a reply: the requested one, unless `poses_as` is set.
+    /// The participant name to put in a reply: the requested one, unless `reply_name` is set.
     fn sender(&self, requested: String) -> String {
-        self.behaviour.borrow().poses_as.clone().unwrap_or(requested)
+        self.behaviour.borrow().reply_name.clone().unwrap_or(requested)
     }
 
     async fn acknowledge(&self, metadata: &MetadataMap) -> Result<(), Status> {

@@ -179,7 +179,7 @@ impl Programs {
     }
 
     /// Whether the other versions support TLS. The first release does not.
-    pub(crate) fn all_speak_tls(&self) -> bool {
+    pub(crate) fn all_support_tls(&self) -> bool {
         let mut others = [&self.other_coordinator, &self.other_bank].into_iter().flatten();
         others.all(|program| {
             let help = Command::new(program).args(["bank", "--help"]).output();

@@ -39,7 +39,7 @@ struct WrongClock {
     member: Member,
     clock: ClockState,
     /// The minimum offset that the fault causes, in milliseconds, with its sign.
-    wrong_by_ms: i64,
+    min_skew_ms: i64,
 }
 
 /// The state of a changed clock.
@@ -191,10 +191,10 @@ impl ClockFault {
                 };
                 clock.set(ClockSkew::Rate(rate)).map_err(unusable)?;
                 // The rate is off by at least a tenth, so even the shortest fault (1.5 s) accumulates more than this offset.
-                let wrong_by_ms = if rate > 1.0 { 100 } else { -100 };
+                let min_skew_ms = if rate > 1.0 { 100 } else { -100 };
                 (
                     format!("its clock runs {rate:.2} times as fast"),
-                    WrongClock::new(member, ClockState::Steady(clock), wrong_by_ms),
+                    WrongClock::new(member, ClockState::Steady(clock), min_skew_ms),
                 )
             }
         })
@@ -215,18 +215,18 @@ fn min_offset(ms: i64) -> i64 {
 }
 
 /// Whether the measured range of offsets proves an error of at least this size and sign.
-fn is_wrong(ahead: &RangeInclusive<i64>, wrong_by_ms: i64) -> bool {
-    match wrong_by_ms >= 0 {
-        true => *ahead.start() >= wrong_by_ms,
-        false => *ahead.end() <= wrong_by_ms,
+fn is_wrong(ahead: &RangeInclusive<i64>, min_skew_ms: i64) -> bool {
+    match min_skew_ms >= 0 {
+        true => *ahead.start() >= min_skew_ms,
+        false => *ahead.end() <= min_skew_ms,
     }
 }
 
 /// Whether the measured range excludes an error of at least this size and sign.
-fn is_right(ahead: &RangeInclusive<i64>, wrong_by_ms: i64) -> bool {
-    match wrong_by_ms >= 0 {
-        true => *ahead.end() < wrong_by_ms,
-        false => *ahead.start() > wrong_by_ms,
+fn is_right(ahead: &RangeInclusive<i64>, min_skew_ms: i64) -> bool {
+    match min_skew_ms >= 0 {
+        true => *ahead.end() < min_skew_ms,
+        false => *ahead.start() > min_skew_ms,
     }
 }
 
@@ -244,11 +244,11 @@ async fn strobe(clock: FakeClock, ms: i64, every: Duration) {
 }
 
 impl WrongClock {
-    fn new(member: Member, clock: ClockState, wrong_by_ms: i64) -> Self {
+    fn new(member: Member, clock: ClockState, min_skew_ms: i64) -> Self {
         Self {
             member,
             clock,
-            wrong_by_ms,
+            min_skew_ms,
         }
     }
 
@@ -265,8 +265,8 @@ impl WrongClock {
         let (mut wrong, mut right) = (None, None);
         for _ in 0..READINGS {
             match cluster.clock_offset_ms(self.member).await {
-                Some(ahead) if is_wrong(&ahead, self.wrong_by_ms) => wrong = Some(ahead),
-                Some(ahead) if is_right(&ahead, self.wrong_by_ms) => right = Some(ahead),
+                Some(ahead) if is_wrong(&ahead, self.min_skew_ms) => wrong = Some(ahead),
+                Some(ahead) if is_right(&ahead, self.min_skew_ms) => right = Some(ahead),
                 Some(_) | None => {}
             }
             let is_conclusive = match self.clock {
@@ -308,8 +308,8 @@ mod tests {
     fn latency_is_not_drift_and_the_sign_must_match() {
         // The clock is right; the reply took 150 ms, before or after the process read its clock.
         let slow = -150..=0;
-        for wrong_by_ms in [100, -100] {
-            assert!(!is_wrong(&slow, wrong_by_ms), "{wrong_by_ms}");
+        for min_skew_ms in [100, -100] {
+            assert!(!is_wrong(&slow, min_skew_ms), "{min_skew_ms}");
         }
         assert!(is_wrong(&(-260..=-130), -100));
         assert!(!is_wrong(&(-260..=-130), 100));

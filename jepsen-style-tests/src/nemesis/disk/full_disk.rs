@@ -74,11 +74,11 @@ impl Fault for DiskFull {
                 return Ok(None);
             };
             let (member, process) = (filled.member, filled.process);
-            let full_still = is_full(&filled.filler);
+            let is_still_full = is_full(&filled.filler);
             remove(&filled.filler).map_err(failed(filled.filler.display()))?;
             let ended = cluster.exit_status(member)?;
             restore_health(cluster, Some(member)).await?;
-            let how = match (ended, full_still) {
+            let how = match (ended, is_still_full) {
                 (Some(status), _) => {
                     format!("process {process} exited on its own, which is allowed: {status}")
                 }

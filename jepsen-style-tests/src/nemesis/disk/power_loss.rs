@@ -120,7 +120,7 @@ impl PowerLoss {
         for (member, process) in members.iter().zip(processes) {
             let disk = disk_of(cluster, *member)?;
             let by = shut_down(disk.folder()).await.map_err(failed(member))?;
-            let Err(write_error) = write_once_more(disk.folder()) else {
+            let Err(write_error) = probe_write(disk.folder()) else {
                 let what = format!("{member}: its file system accepts writes after it was shut down");
                 return Err(NemesisError::Other(what));
             };
@@ -137,7 +137,7 @@ impl PowerLoss {
 }
 
 /// Writes and syncs a file, which must fail after the shutdown of the file system.
-fn write_once_more(folder: &Path) -> io::Result<()> {
+fn probe_write(folder: &Path) -> io::Result<()> {
     let mut file = File::options().append(true).open(folder.join(CANARY))?;
     file.write_all(b"more")?;
     file.sync_all()

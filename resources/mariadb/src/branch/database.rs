@@ -413,7 +413,7 @@ impl Database {
 
     /// Increments the commit count in the transaction's mark. This write returns only once the original commit is durable. Returns false if
     /// there is no mark.
-    pub(crate) async fn keep_mark(&self, transaction: TransactionId) -> Result<bool, ResourceError> {
+    pub(crate) async fn rewrite_mark(&self, transaction: TransactionId) -> Result<bool, ResourceError> {
         let key = table::key(&self.names, transaction);
         Ok(self.change(table::COUNT_COMMIT, key).await? > 0)
     }

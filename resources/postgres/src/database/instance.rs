@@ -217,7 +217,7 @@ impl<D: Driver> Database<D> {
 
     /// Returns the vote, unless it is a No or ReadOnly for a transaction that another process may have reserved or committed: these effects
     /// may be the reason for the vote. After a Yes, the promise detects the repetition.
-    pub(crate) async fn unless_repeated(
+    pub(crate) async fn check_repetition(
         &self,
         kind: PromiseKind,
         transaction: TransactionId,
@@ -270,8 +270,8 @@ impl<D: Driver> Database<D> {
             return Err(ResourceError::promise_lost(error));
         };
         // If the prepared transaction is missing, an earlier call has committed it, or it was rolled back by hand.
-        let is_committed =
-            self.server.commit(transaction, incarnation).await? || self.server.keep_mark(transaction).await?;
+        let is_committed = self.server.commit(transaction, incarnation).await?
+            || self.server.rewrite_mark(transaction).await?;
         self.branches.remove(transaction);
         match is_committed {
             true => {

@@ -43,7 +43,7 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
     }
 
     /// Whether a reservation was committed although the reply was lost. First kills the connection, because it may still be committing.
-    pub(super) async fn keep_reservation(
+    pub(super) async fn rewrite_reservation(
         &self,
         transaction: TransactionId,
         application: &str,

@@ -171,7 +171,7 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
     async fn reserve(&self, transaction: TransactionId, bytes: &[u8]) -> Result<Preparation, ResourceError> {
         let vote = self.run_reserve(transaction, bytes).await?;
         self.database
-            .unless_repeated(PromiseKind::Reserved, transaction, vote)
+            .check_repetition(PromiseKind::Reserved, transaction, vote)
             .await
     }
 
@@ -218,7 +218,7 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
                     let application = session.application.clone();
                     drop(session);
                     // The commit may have succeeded although the reply was lost.
-                    if !self.keep_reservation(transaction, &application).await? {
+                    if !self.rewrite_reservation(transaction, &application).await? {
                         return Err(ResourceError::unavailable(error));
                     }
                     call.finish(Some(Branch::Promised));
