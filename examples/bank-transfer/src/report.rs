@@ -206,7 +206,7 @@ fn obstacle(reason: &AbortReason) -> Option<String> {
     }
 }
 
-/// The kind of an abort, without its parameters.
+/// The kind of an abort, without its parameters. These texts are released keys of the JSON report.
 fn kind(reason: &AbortReason) -> String {
     match reason {
         // A bank's reason starts with the kind, before a colon.
