@@ -137,6 +137,6 @@ async fn idle_connections_use_little_memory_delay_no_calls_and_are_closed() {
     until_closed(many);
     until_closed(few);
     let is_closed = refused.join().unwrap();
-    assert!(is_closed, "open after {TIMEOUT:?}: {}", strict.log());
+    assert!(is_closed, "open after {TIMEOUT:?}: {}", strict.process.log());
     accepted.join().unwrap();
 }

@@ -4,29 +4,21 @@ use std::collections::BTreeSet;
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Output, Stdio};
+use std::process::{Command, Output};
 use std::time::{Duration, Instant};
 
 use crate::cluster::{SHORT_ELECTION_MS, free_port};
+use crate::node_process::NodeProcess;
 pub(crate) use crate::until::until;
 use tempfile::TempDir;
 
 /// Three node processes with TLS. They use the sample configurations, but other ports.
 pub(crate) struct Processes {
+    nodes: Vec<NodeProcess>,
     folder: TempDir,
     ports: Vec<u16>,
-    nodes: Vec<Child>,
     /// The range of the election timeout in milliseconds.
     election_ms: (u64, u64),
-}
-
-impl Drop for Processes {
-    fn drop(&mut self) {
-        for node in &mut self.nodes {
-            let _ = node.kill();
-            let _ = node.wait();
-        }
-    }
 }
 
 /// Runs the program to completion.
@@ -63,7 +55,7 @@ impl Processes {
         this.make_certificates(&["init", "--cluster", "demo"]);
         for node in 1..=3 {
             this.configure(node, &format!("node{node}.toml"), change);
-            let child = this.spawn(&this.file(&format!("node{node}.toml")));
+            let child = NodeProcess::start(&this.file(&format!("node{node}.toml")));
             this.nodes.push(child);
         }
         this
@@ -114,15 +106,6 @@ impl Processes {
         std::fs::write(self.file(name), change(text)).unwrap();
     }
 
-    fn spawn(&self, config: &Path) -> Child {
-        Command::new(env!("CARGO_BIN_EXE_unanimo"))
-            .args(["serve", "--config"])
-            .arg(config)
-            .stderr(Stdio::null())
-            .spawn()
-            .unwrap()
-    }
-
     pub(crate) fn address(&self, index: usize) -> String {
         format!("127.0.0.1:{}", self.ports[index])
     }
@@ -143,9 +126,7 @@ impl Processes {
 
     /// Sends a signal, such as `-TERM`, to a node.
     pub(crate) fn signal(&self, index: usize, signal: &str) {
-        let process = self.nodes[index].id().to_string();
-        let sent = Command::new("kill").args([signal, &process]).status();
-        assert!(sent.unwrap().success());
+        self.nodes[index].signal(signal);
     }
 
     pub(crate) fn leader(&self) -> usize {
@@ -217,7 +198,7 @@ fn four_commands_form_a_cluster_with_tls_that_operators_can_inspect_and_change()
     });
     // SIGTERM stops a node gracefully, and the others continue.
     cluster.signal(successor, "-TERM");
-    let ended = cluster.nodes[successor].wait().unwrap();
+    let ended = cluster.nodes[successor].wait();
     assert!(ended.success(), "{ended}");
     let next = cluster.leader();
     assert_ne!(next, successor);
@@ -261,8 +242,7 @@ fn failover_time(election_ms: (u64, u64)) -> Duration {
         (0..3).all(|index| cluster.status(index).contains(&named))
     });
     let killed_at = Instant::now();
-    cluster.nodes[leader].kill().unwrap();
-    cluster.nodes[leader].wait().unwrap();
+    cluster.nodes[leader].kill();
     until("another leader", || {
         (0..3).any(|index| index != leader && cluster.status(index).contains("(leader, term"))
     });
@@ -277,8 +257,7 @@ fn a_node_can_be_replaced_by_a_new_one_under_a_new_id() {
     until("the identity of the cluster", || {
         cluster.status(lost).contains(", identity ")
     });
-    cluster.nodes[lost].kill().unwrap();
-    cluster.nodes[lost].wait().unwrap();
+    cluster.nodes[lost].kill();
     // The replacement node joins with a new id, certificate and data folder.
     let port = free_port();
     cluster.make_certificates(&["node", "4"]);
@@ -305,7 +284,7 @@ fn a_node_can_be_replaced_by_a_new_one_under_a_new_id() {
     let recovered = unanimo(&["recover", "--accept-loss", "--from", &from, "--config", &new]);
     let refused = text(&recovered.stderr);
     assert!(refused.contains("the cluster is not lost"), "{refused}");
-    let newcomer = cluster.spawn(&cluster.file("node4.toml"));
+    let newcomer = NodeProcess::start(&cluster.file("node4.toml"));
     cluster.nodes.push(newcomer);
     // The test lists the port before it adds the node, because the node may become the leader as soon as it is a member.
     cluster.ports.push(port);
@@ -446,12 +425,11 @@ fn a_node_serves_every_documented_metric_and_names_a_port_in_use() {
         );
         std::fs::write(&config, text).unwrap();
     };
-    let arguments = ["serve", "--config", config.to_str().unwrap()];
     // The second start does not reuse this port, because a child process of another test may hold the listener until its `exec`.
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let taken = listener.local_addr().unwrap().to_string();
     serve_metrics_at(&taken);
-    let refused = unanimo(&arguments);
+    let refused = unanimo(&["serve", "--config", config.to_str().unwrap()]);
     assert!(!refused.status.success());
     let error = text(&refused.stderr);
     assert!(
@@ -459,18 +437,7 @@ fn a_node_serves_every_documented_metric_and_names_a_port_in_use() {
         "{error}"
     );
     serve_metrics_at(&address);
-    let node = Command::new(env!("CARGO_BIN_EXE_unanimo"))
-        .args(arguments)
-        .stderr(Stdio::null())
-        .spawn()
-        .unwrap();
-    // Killed at the end of the test.
-    let _running = Processes {
-        folder,
-        ports: vec![port],
-        nodes: vec![node],
-        election_ms: SHORT_ELECTION_MS,
-    };
+    let _running = NodeProcess::start(&config);
     let mut page = String::new();
     until("the node leads", || {
         page = scrape_metrics(&address).unwrap_or_default();

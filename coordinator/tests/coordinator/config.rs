@@ -111,9 +111,7 @@ async fn a_running_node_reloads_valid_limits_and_rejects_invalid_ones() {
     assert_eq!(get(&metrics, "/livez").unwrap().0, "HTTP/1.1 200 OK");
     let file = node.folder.path().join("node.toml");
     let original = fs::read_to_string(&file).unwrap();
-    let until_logged = async |text: &str| {
-        eventually(text, async || node.log().contains(text).then_some(())).await;
-    };
+    let until_logged = async |text: &str| node.process.until_logged(text).await;
     fs::write(&file, format!("{original}[limits]\nbegins_per_second = 0\n")).unwrap();
     until_logged("configuration not reloaded; the earlier limits stay in force").await;
     // The file is saved as Latin-1, which is not valid UTF-8.

@@ -3,7 +3,7 @@
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{ExitStatus, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -13,6 +13,7 @@ use crate::cluster::{
     retry_if_slow, submit_request,
 };
 use crate::disk_faults::{FailingCalls, SmallDisk};
+use crate::node_process::NodeProcess;
 use tempfile::TempDir;
 use tonic::Streaming;
 use tonic::transport::Channel;
@@ -24,7 +25,7 @@ use unanimo_proto::transport::{Clock, SystemClock};
 use unanimo_proto::v1::{self, admin_client::AdminClient, coordinator_client::CoordinatorClient};
 
 /// The destination of the nodes' standard error.
-#[derive(Clone, Copy, PartialEq)]
+#[derive(Clone, Copy)]
 enum LogSink {
     File,
     /// Writes fail: the device is full.
@@ -37,26 +38,12 @@ enum LogSink {
 
 /// Nodes of the `unanimo` binary, each a process with a folder of its own.
 struct Nodes {
+    processes: Vec<NodeProcess>,
     folder: TempDir,
     ports: Vec<u16>,
     /// The data folder of each node.
     data: Vec<PathBuf>,
-    processes: Vec<Option<Child>>,
     log_sink: LogSink,
-}
-
-impl Drop for Nodes {
-    fn drop(&mut self) {
-        if std::thread::panicking() {
-            for index in 0..self.ports.len() {
-                eprintln!("node {}: {}", index + 1, self.log(index));
-            }
-        }
-        for process in self.processes.iter_mut().flatten() {
-            let _ = process.kill();
-            let _ = process.wait();
-        }
-    }
 }
 
 impl Nodes {
@@ -69,13 +56,11 @@ impl Nodes {
         let mut nodes = Self {
             folder: TempDir::new().unwrap(),
             ports: data.iter().map(|_| free_port()).collect(),
-            processes: data.iter().map(|_| None).collect(),
+            processes: Vec::new(),
             data,
             log_sink,
         };
-        for index in 0..nodes.data.len() {
-            nodes.start_node(index);
-        }
+        nodes.processes = (0..nodes.data.len()).map(|index| nodes.spawn(index)).collect();
         nodes
     }
 
@@ -83,12 +68,13 @@ impl Nodes {
         self.folder.path().join(format!("node{}.{extension}", index + 1))
     }
 
-    fn start_node(&mut self, index: usize) {
-        assert!(
-            self.processes[index].is_none(),
-            "node {} is already running",
-            index + 1
-        );
+    fn restart(&mut self, index: usize) {
+        let has_exited = self.processes[index].try_wait().is_some();
+        assert!(has_exited, "node {} is already running", index + 1);
+        self.processes[index] = self.spawn(index);
+    }
+
+    fn spawn(&self, index: usize) -> NodeProcess {
         let mut text = format!(
             "cluster = \"test\"\nnode = {}\nlisten = \"{}\"\ndata = \"{}\"\n",
             index + 1,
@@ -104,57 +90,25 @@ impl Nodes {
         text += "[raft]\nlog_segment_mib = 8\nelection_min_ms = 2000\nelection_max_ms = 4000\n[limits]\ncompleting = 1\n";
         let config = self.file(index, "toml");
         fs::write(&config, text).unwrap();
-        let mut command = Command::new(env!("CARGO_BIN_EXE_unanimo"));
-        command.args(["serve", "--config"]).arg(&config);
-        let log = File::create(self.file(index, "log")).unwrap();
-        match self.log_sink {
-            LogSink::File => command.stderr(log),
-            LogSink::FullDevice => command.stderr(File::options().write(true).open("/dev/full").unwrap()),
-            LogSink::BrokenPipe | LogSink::FullPipe => command.stderr(Stdio::piped()),
+        let stderr: Stdio = match self.log_sink {
+            LogSink::File => return NodeProcess::start(&config),
+            LogSink::FullDevice => File::options().write(true).open("/dev/full").unwrap().into(),
+            LogSink::BrokenPipe => std::io::pipe().map(|(_reader, writer)| writer).unwrap().into(),
+            LogSink::FullPipe => Stdio::piped(),
         };
-        if self.log_sink != LogSink::File {
-            // Enough output to fill a pipe.
-            command.env("RUST_LOG", "debug");
-        }
-        let mut process = command.stdout(Stdio::null()).spawn().unwrap();
-        if self.log_sink == LogSink::BrokenPipe {
-            drop(process.stderr.take());
-        }
-        self.processes[index] = Some(process);
+        // Enough output to fill a pipe.
+        NodeProcess::start_with(&[], &config, |command| {
+            command.stderr(stderr).env("RUST_LOG", "debug")
+        })
     }
 
     fn address(&self, index: usize) -> String {
         format!("127.0.0.1:{}", self.ports[index])
     }
 
-    fn process(&self, index: usize) -> u32 {
-        self.processes[index].as_ref().unwrap().id()
-    }
-
-    fn log(&self, index: usize) -> String {
-        fs::read_to_string(self.file(index, "log")).unwrap()
-    }
-
     /// Injects errors into these system calls of a node.
     fn fail(&self, index: usize, calls: &str) -> FailingCalls {
-        FailingCalls::of(self.process(index), calls, self.file(index, "strace"))
-    }
-
-    async fn wait_for_exit(&mut self, index: usize) -> ExitStatus {
-        eventually("the node's exit", async || self.try_wait(index)).await
-    }
-
-    /// The exit status, if the node has exited.
-    fn try_wait(&mut self, index: usize) -> Option<ExitStatus> {
-        let status = self.processes[index].as_mut().unwrap().try_wait().unwrap()?;
-        self.processes[index] = None;
-        Some(status)
-    }
-
-    fn kill(&mut self, index: usize) {
-        let mut process = self.processes[index].take().unwrap();
-        process.kill().unwrap();
-        process.wait().unwrap();
+        FailingCalls::of(self.processes[index].id(), calls, self.file(index, "strace"))
     }
 
     async fn coordinator(&self, index: usize) -> CoordinatorClient<Channel> {
@@ -252,7 +206,7 @@ impl Nodes {
 
     /// Asserts that the node exited with code 1, and that the last line of its log has the cause and the remedy.
     fn assert_logged(&self, index: usize, status: ExitStatus, what: &[&str]) {
-        let log = self.log(index);
+        let log = self.processes[index].log();
         assert_eq!(status.code(), Some(1), "{status}: {log}");
         let last = log.lines().last().unwrap();
         for expected_text in ["the storage of this node failed", "start the node again"]
@@ -297,7 +251,7 @@ async fn time_to_exit_after_failure(call: &str, expected_texts: &[&str]) -> (Dur
         assert!(answer.is_err(), "confirmed after the disk had failed: {answer:?}");
     }
     let refused = Instant::now();
-    let status = nodes.wait_for_exit(0).await;
+    let status = nodes.processes[0].ended().await;
     let took = refused.elapsed();
     nodes.assert_logged(0, status, expected_texts);
     // The node must not retry a failed call: the kernel may report success for bytes that it has dropped.
@@ -311,7 +265,7 @@ async fn time_to_exit_after_failure(call: &str, expected_texts: &[&str]) -> (Dur
         "no call failed, or a call was retried: {failed:?}"
     );
     // All confirmed transactions survive the restart.
-    nodes.start_node(0);
+    nodes.restart(0);
     for transaction in confirmed {
         assert_eq!(nodes.outcome(0, transaction).await, Some(Decision::Commit));
     }
@@ -372,12 +326,12 @@ async fn a_node_exits_on_a_full_disk_and_recovers_once_space_is_freed() {
             .await
             .unwrap();
         decisions.extend(answers.into_iter().flatten());
-        nodes.try_wait(0)
+        nodes.processes[0].try_wait()
     })
     .await;
     nodes.assert_logged(0, status, &["No space left on device"]);
     disk.free();
-    nodes.start_node(0);
+    nodes.restart(0);
     for (transaction, committed) in decisions {
         let found = nodes.outcome(0, transaction).await;
         assert_eq!(
@@ -401,11 +355,11 @@ async fn a_leader_whose_disk_fails_is_replaced_and_rejoins() {
     // The other nodes continue.
     let other = (failed + 1) % 3;
     let during = nodes.commit(other, &a).await;
-    let status = nodes.wait_for_exit(failed).await;
+    let status = nodes.processes[failed].ended().await;
     nodes.assert_logged(failed, status, &["could not sync"]);
     drop(failing);
     let after = nodes.commit(other, &a).await;
-    nodes.start_node(failed);
+    nodes.restart(failed);
     for transaction in [before, during, after] {
         assert_eq!(nodes.outcome(failed, transaction).await, Some(Decision::Commit));
     }
@@ -426,19 +380,19 @@ async fn replicate_while_logging_to(log_sink: LogSink) {
     nodes.register(&a).await;
     let leader = nodes.leader().await;
     let (back, gone) = ((leader + 1) % 3, (leader + 2) % 3);
-    nodes.kill(back);
+    nodes.processes[back].kill();
     nodes.commit(leader, &a).await;
-    nodes.start_node(back);
+    nodes.restart(back);
     let caught_up = nodes.status(leader).await.applied_index;
     eventually("the follower has caught up", async || {
         (nodes.poll_status(back).await?.applied_index >= caught_up).then_some(())
     })
     .await;
-    nodes.kill(gone);
+    nodes.processes[gone].kill();
     let transaction = nodes.commit(leader, &a).await;
     assert_eq!(nodes.outcome(back, transaction).await, Some(Decision::Commit));
     for index in [leader, back] {
-        assert_eq!(nodes.try_wait(index), None);
+        assert_eq!(nodes.processes[index].try_wait(), None);
     }
 }
 

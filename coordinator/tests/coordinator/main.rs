@@ -35,6 +35,7 @@ mod load_balancer;
 mod membership;
 mod metrics;
 mod mutants;
+mod node_process;
 mod page;
 mod participant_health;
 mod paused_leader;

@@ -2,7 +2,6 @@
 
 use std::process::Command;
 
-use crate::cluster::eventually;
 use crate::process::Node;
 
 const MARKER: &[u8] = unanimo_core::mutants::MARKER.as_bytes();
@@ -34,11 +33,7 @@ fn only_a_program_with_planted_bugs_reads_the_selection() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_logs_its_planted_bug() {
     let node = Node::start_with("export UNANIMO_MUTANT=M1", "", "");
-    eventually("the start", async || {
-        node.log().contains("unanimo starts").then_some(())
-    })
-    .await;
-    let log = node.log();
+    let log = node.process.until_logged("unanimo starts").await;
     assert_eq!(
         log.contains("this process has M1"),
         cfg!(feature = "mutants"),

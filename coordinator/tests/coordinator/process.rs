@@ -4,12 +4,12 @@ use std::io::{Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
 use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::process::ExitStatusExt as _;
-use std::path::PathBuf;
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Command, ExitStatus};
 use std::time::{Duration, Instant};
 
 use crate::authority::{Authority, Validity};
 use crate::cluster::{eventually, free_port, registration, retry_if_slow, until_known};
+use crate::node_process::NodeProcess;
 use futures::{StreamExt as _, stream};
 use tempfile::TempDir;
 use tonic::transport::Channel;
@@ -20,16 +20,9 @@ use unanimo_proto::v1::{self, admin_client::AdminClient, coordinator_client::Coo
 
 /// The process of a node, which is killed at the end of the test.
 pub(crate) struct Node {
+    pub(crate) process: NodeProcess,
     pub(crate) folder: TempDir,
-    pub(crate) process: Child,
     pub(crate) address: String,
-}
-
-impl Drop for Node {
-    fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
-    }
 }
 
 impl Node {
@@ -56,41 +49,15 @@ impl Node {
         );
         let config = folder.path().join("node.toml");
         std::fs::write(&config, text).unwrap();
-        let log = std::fs::File::create(folder.path().join("log")).unwrap();
+        let script = format!("{shell}\nexec \"$@\"");
         // SIGHUP has its default disposition, even if the tests run under `nohup`.
-        let process = Command::new("env")
-            .args([
-                "--default-signal=HUP",
-                "sh",
-                "-c",
-                &format!("{shell}\nexec \"$@\""),
-                "sh",
-            ])
-            .args([env!("CARGO_BIN_EXE_unanimo"), "serve", "--config"])
-            .arg(&config)
-            .env_remove("RUST_LOG")
-            .stderr(Stdio::from(log))
-            .spawn()
-            .unwrap();
+        let wrapper = ["env", "--default-signal=HUP", "sh", "-c", &script, "sh"];
+        let process = NodeProcess::start_with(&wrapper, &config, |command| command.env_remove("RUST_LOG"));
         Self {
             folder,
             process,
             address,
         }
-    }
-
-    pub(crate) fn log(&self) -> String {
-        let path: PathBuf = self.folder.path().join("log");
-        std::fs::read_to_string(path).unwrap()
-    }
-
-    /// Waits until the node has logged that it leads, and returns the whole log. A background thread writes the log, so it may lag behind
-    /// the node's replies.
-    async fn log_of_leader(&self) -> String {
-        eventually("the leadership is logged", async || {
-            Some(self.log()).filter(|log| log.contains("leading"))
-        })
-        .await
     }
 
     async fn admin(&self) -> AdminClient<Channel> {
@@ -119,10 +86,7 @@ async fn connections_cannot_exhaust_file_descriptors() {
     let silent: Vec<TcpStream> = (0..300)
         .map(|_| TcpStream::connect(&node.address).unwrap())
         .collect();
-    eventually("connections are refused", async || {
-        node.log().contains("too many are open").then_some(())
-    })
-    .await;
+    node.process.until_logged("too many are open").await;
     // The node must still have descriptors for a snapshot, because a failed write would stop it.
     admin
         .take_snapshot(v1::TakeSnapshotRequest::default())
@@ -203,7 +167,7 @@ async fn log_status_and_metrics_warn_of_plain_text_beyond_loopback() {
     for (host, expects_warning) in [("127.1", true), ("127.0.0.1", false)] {
         let node = Node::start_at(host, "", &keys, "");
         node.until_it_leads().await;
-        let log = node.log_of_leader().await;
+        let log = node.process.until_logged("leading").await;
         let warning = "connections are neither encrypted nor authenticated";
         assert_eq!(log.contains(warning), expects_warning, "{log}");
         let mut status = Command::new(env!("CARGO_BIN_EXE_unanimo"));
@@ -243,10 +207,7 @@ async fn log_status_and_metrics_name_the_expiry_of_a_certificate() {
         status.contains("\ncertificate  valid for 9 days\n").then_some(())
     })
     .await;
-    eventually("the expiry is logged", async || {
-        node.log().contains("expires soon; renew it").then_some(())
-    })
-    .await;
+    node.process.until_logged("expires soon; renew it").await;
     eventually("the metric shows the expiry", async || {
         let page = get(&metrics, "/metrics")?.1;
         let name = "unanimo_coordinator_certificate_remaining_seconds ";
@@ -262,10 +223,7 @@ async fn an_expired_certificate_is_logged_as_expired() {
     let authority = Authority::new("authority");
     let certificates = authority.folder_for("spiffe://demo/node/1", Validity::InThePast);
     let node = Node::start_with("", &format!("certificates = \"{}\"", certificates.display()), "");
-    let log = eventually("the reminder is logged", async || {
-        Some(node.log()).filter(|log| log.contains("; renew it"))
-    })
-    .await;
+    let log = node.process.until_logged("; renew it").await;
     assert!(log.contains("of this process has expired; renew it"), "{log}");
 }
 
@@ -294,7 +252,7 @@ async fn all_interfaces_report_the_same_version() {
     assert_eq!(unanimo(&["--version"]), format!("unanimo {both}\n"));
     let status = unanimo(&["status", "--node", &node.address]);
     assert!(status.contains(&format!("\nversion      {both}\n")), "{status}");
-    let log = node.log_of_leader().await;
+    let log = node.process.until_logged("leading").await;
     let first = log.lines().next().unwrap();
     assert!(first.contains(&version) && first.contains(&commit), "{first}");
     let page = get(&metrics, "/metrics").unwrap().1;
@@ -307,24 +265,12 @@ async fn all_interfaces_report_the_same_version() {
     }
 }
 
-impl Node {
-    pub(crate) fn signal(&self, signal: &str) {
-        let process = self.process.id().to_string();
-        let result = Command::new("kill").args([signal, &process]).status();
-        assert!(result.unwrap().success());
-    }
-
-    pub(crate) async fn ended(&mut self) -> ExitStatus {
-        eventually("the node's exit", async || self.process.try_wait().unwrap()).await
-    }
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn sighup_stops_a_node_gracefully_unless_ignored() {
     let mut node = Node::start("");
     node.until_it_leads().await;
-    node.signal("-HUP");
-    let ended = node.ended().await;
+    node.process.signal("-HUP");
+    let ended = node.process.ended().await;
     assert!(ended.success(), "{ended}");
     // The node ignores SIGHUP, as under `nohup`.
     let node = Node::start("trap '' HUP");
@@ -361,19 +307,16 @@ async fn signal_twice() -> (Duration, ExitStatus) {
         .into_inner();
     answers.message().await.unwrap();
     let begun = Instant::now();
-    node.signal("-TERM");
-    eventually("the first signal is handled", async || {
-        node.log().contains("stopping on a signal").then_some(())
-    })
-    .await;
-    node.signal("-TERM");
-    (begun.elapsed(), node.ended().await)
+    node.process.signal("-TERM");
+    node.process.until_logged("stopping on a signal").await;
+    node.process.signal("-TERM");
+    (begun.elapsed(), node.process.ended().await)
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_log_is_plain_text_or_json_in_a_file_and_an_empty_rust_log_silences_nothing() {
     let node = Node::start("export RUST_LOG=");
-    let log = node.log_of_leader().await;
+    let log = node.process.until_logged("leading").await;
     assert!(log.contains(" INFO ") && !log.contains('\x1b'), "{log:?}");
     drop(node);
     let node = Node::start_with(
@@ -381,7 +324,7 @@ async fn a_log_is_plain_text_or_json_in_a_file_and_an_empty_rust_log_silences_no
         "log_format = \"json\"",
         "",
     );
-    let log = node.log_of_leader().await;
+    let log = node.process.until_logged("leading").await;
     let whole = &log[..=log.rfind('\n').unwrap()];
     let lines: Vec<serde_json::Value> = whole
         .lines()
@@ -423,10 +366,7 @@ async fn an_ipv4_wildcard_that_registers_over_ipv6_is_logged() {
     })
     .await
     .unwrap();
-    eventually("the warning is logged", async || {
-        node.log().contains("listen on [::]").then_some(())
-    })
-    .await;
+    node.process.until_logged("listen on [::]").await;
 }
 
 /// A shell command that makes `"$@"` obey file permissions, even if it runs as root.
@@ -446,23 +386,17 @@ async fn a_node_starts_in_a_folder_whose_parent_it_cannot_list() {
 #[tokio::test]
 async fn a_node_without_a_cluster_to_join_logs_the_remedy() {
     let node = Node::start_with("", "join = true", "");
-    eventually("the remedy", async || {
-        node.log()
-            .contains("set `join = false` to form one")
-            .then_some(())
-    })
-    .await;
+    node.process.until_logged("set `join = false` to form one").await;
 }
 
 #[tokio::test]
 async fn a_node_that_starts_at_another_address_logs_the_listed_one() {
     let mut former = Node::start("");
     former.until_it_leads().await;
-    former.process.kill().unwrap();
-    former.process.wait().unwrap();
+    former.process.kill();
     let data = former.folder.path().join("data");
     let moved = Node::start(&format!("export UNANIMO_DATA='{}'", data.display()));
-    let log = moved.log_of_leader().await;
+    let log = moved.process.until_logged("leading").await;
     let warning = log
         .lines()
         .find(|line| line.contains("lists this node at another address"));

@@ -63,16 +63,13 @@ async fn no_log_error_or_metric_shows_a_key_or_an_operation() {
     // Without line breaks a PEM parser takes the whole key for the name of a section, which its error could quote.
     let key = fs::read_to_string(certificates.join("tls.key")).unwrap();
     fs::write(certificates.join("tls.key"), key.replace('\n', "")).unwrap();
-    eventually("the file is refused", async || {
-        node.log().contains("certificates not reloaded").then_some(())
-    })
-    .await;
+    node.process.until_logged("certificates not reloaded").await;
 
     let page = get(&metrics, "/metrics").unwrap().1;
     let forbidden = "unanimo_coordinator_forbidden_total{call=\"TakeSnapshot\",role=\"client\"} 1";
     assert!(page.contains(forbidden), "{page}");
     let secrets = key.lines().filter(|line| !line.starts_with("-----"));
-    for text in [node.log(), page, describe(&refused)] {
+    for text in [node.process.log(), page, describe(&refused)] {
         for secret in secrets.clone().chain([OPERATION]) {
             let numbers = format!("{:?}", secret.as_bytes());
             let is_shown = text.contains(secret) || text.contains(numbers.trim_matches(['[', ']']));

@@ -55,9 +55,9 @@ async fn span_export_follows_the_environment_and_flushes_at_shutdown() {
         bank.until_received(&ReceivedMessage::commit(transaction)).await;
     }
     drop(client);
-    node.signal("-TERM");
-    let ended = node.ended().await;
-    assert!(ended.success(), "{ended}: {}", node.log());
+    node.process.signal("-TERM");
+    let ended = node.process.ended().await;
+    assert!(ended.success(), "{ended}: {}", node.process.log());
     let paths = [
         "node:transaction",
         "node:transaction > node:Participant/Commit(bank)",
