@@ -2,8 +2,9 @@
 //!
 //! The model runs the shipped `Branch::step`, `Transaction::step`, `table::apply` and `participant::Recovery` on one or two transactions.
 //! It covers late and duplicate messages, lost records, processes sharing a journal, deposed leaders that keep running, and deadlines at
-//! any time. In every state R1-R7, R9, R11 and atomicity hold, and an idempotency key is bound to one transaction. In every final state no
-//! branch is in doubt, no holds remain, and every member knows each decision. A scope also fails if it never reaches its expected outcomes.
+//! any time. In every state R1-R7, R9, R11 and atomicity hold, an idempotency key is bound to one transaction, and a query of the outcome
+//! agrees with the decision. In every final state no branch is in doubt, no holds remain, and every member knows each decision. A scope
+//! also fails if it never reaches its expected outcomes.
 //!
 //! The model leaves out interactive transactions, a request that is retried under its key with a new id, Raft, and durations. Cluster time
 //! advances only once, and a branch in doubt may inquire at any time.

@@ -161,6 +161,7 @@ transcripts! {
     leader_dies_before_delivery
     one_of_three_refuses
     one_reads_only
+    outcome_queries
     prepare_after_its_deadline
     prepare_repeated_after_commit
     prepare_repeated_after_no

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use unanimo_core::coordinator::{
-    self, AbortStep, ClusterClock, CommitRequest, CommitStep, Freshness, InquiryStep, KeyStep, Refusal,
-    WallClocks, bind_key, other_generation, recorded_answer, resolve_key,
+    self, AbortStep, ClusterClock, CommitRequest, CommitStep, Freshness, InquiryStep, KeyStep, OutcomeStep,
+    Refusal, WallClocks, bind_key, other_generation, recorded_answer, resolve_key,
 };
 use unanimo_core::table::{
     Binding, Command, CommandResult, DecisionRecord, DecisionTable, Proposal, View as _, retained_for,
@@ -141,6 +141,12 @@ impl State {
             Ok(AbortStep::Decide(proposal)) => self.propose(node, Command::Decide(proposal)),
             Ok(AbortStep::Answer(_) | AbortStep::ReadBarrier) | Err(_) => {}
         }
+    }
+
+    /// The answer to a query of the outcome after a read barrier. It is the same at every node, because all nodes read one table.
+    pub(crate) fn query_outcome(&self, model: &Protocol, transaction: u8) -> Result<OutcomeStep, Refusal> {
+        let id = model.names.id(transaction);
+        coordinator::outcome(&self.rules(model, 0), id, Freshness::Confirmed)
     }
 
     /// Answers the initiator of a request.

@@ -1,6 +1,7 @@
 //! Properties that hold in every state, and outcomes that some state has to reach.
 
 use stateright::{Model as _, Property};
+use unanimo_core::coordinator::{OutcomeStep, Refusal};
 use unanimo_core::table::View as _;
 use unanimo_core::{Branch, BranchPhase, Finish, TransactionPhase};
 
@@ -14,7 +15,7 @@ use super::state::State;
 type Check = fn(&Protocol, &State) -> bool;
 
 /// Rules, by the names of `docs/protocol.md`.
-const ALWAYS: [(&str, Check); 13] = [
+const ALWAYS: [(&str, Check); 14] = [
     ("R1 one decision", |model, state| {
         is_unbroken(state, Rule::OneDecision) && one_decision(model, state)
     }),
@@ -42,6 +43,7 @@ const ALWAYS: [(&str, Check); 13] = [
     ),
     ("atomicity", |_, state| is_unbroken(state, Rule::Atomicity)),
     ("validity", |_, state| is_unbroken(state, Rule::Validity)),
+    ("outcome queries", queries_match_decisions),
     ("everything ends", everything_ends),
 ];
 
@@ -160,6 +162,21 @@ fn registered_journals_are_complete(model: &Protocol, state: &State) -> bool {
                         .is_none_or(|request| member.remembers(model, request))
                 })
         })
+}
+
+/// A query of the outcome gets the first applied decision. It gets Undecided only while a decision can still be recorded, and Expired only
+/// for a closed transaction without a record (R1, R2, R7).
+fn queries_match_decisions(model: &Protocol, state: &State) -> bool {
+    model.names.transactions().all(|transaction| {
+        let first = state.facts.decided.get(&transaction);
+        let is_closed = state.has_closed(model, transaction);
+        match state.query_outcome(model, transaction) {
+            Ok(OutcomeStep::Answer(answer)) => first.is_some_and(|first| first.commit == answer.is_commit()),
+            Ok(OutcomeStep::Undecided) => first.is_none() && !is_closed,
+            Err(Refusal::Expired { .. }) => is_closed && state.record(model.names.id(transaction)).is_none(),
+            Ok(OutcomeStep::ReadBarrier) | Err(_) => false,
+        }
+    })
 }
 
 /// When no step can make progress, no branch is in doubt, no holds are left, and every member knows every decision. Transactions end

@@ -40,6 +40,8 @@ pub(crate) enum Action {
         transaction: u64,
         participants: Vec<usize>,
     },
+    /// `outcome c1 t1`: the initiator queries the outcome.
+    QueryOutcome { node: usize, transaction: u64 },
     /// `deadline c1 t1`: the voting deadline passes.
     Deadline { node: usize, transaction: u64 },
     /// `resend c1 t1`: retry the unanswered calls.
@@ -173,6 +175,10 @@ impl Action {
                 node: node(0)?,
                 transaction: transaction(1)?,
                 participants: (2..words.len()).map(participant).collect::<Result<_, _>>()?,
+            },
+            "outcome" => Self::QueryOutcome {
+                node: node(0)?,
+                transaction: transaction(1)?,
             },
             "deadline" => Self::Deadline {
                 node: node(0)?,
@@ -320,6 +326,7 @@ impl fmt::Display for Action {
                     .iter()
                     .try_for_each(|participant| write!(f, " p{participant}"))
             }
+            Self::QueryOutcome { node, transaction } => write!(f, "outcome c{node} t{transaction}"),
             Self::Deadline { node, transaction } => write!(f, "deadline c{node} t{transaction}"),
             Self::Resend { node, transaction } => write!(f, "resend c{node} t{transaction}"),
             Self::Read { node, transaction } => write!(f, "read c{node} t{transaction}"),

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use unanimo_core::coordinator::{
-    self, AbortStep, ClusterClock, CommitRequest, CommitStep, Freshness, InquiryStep, Node, Refusal,
-    recorded_answer,
+    self, AbortStep, ClusterClock, CommitRequest, CommitStep, Freshness, InquiryStep, Node, OutcomeStep,
+    Refusal, recorded_answer,
 };
 use unanimo_core::table::{
     Addresses, Command, CommandResult, DecisionRecord, DecisionTable, RegistryEntry, Witness,
@@ -216,6 +216,26 @@ impl World {
             Ok(AbortStep::Decide(proposal)) => self.propose(at, Command::Decide(proposal)),
             step @ (Ok(AbortStep::ReadBarrier) | Err(_)) => unreachable!("{step:?}"),
         }
+    }
+
+    /// The initiator queries the outcome. A read barrier always succeeds and changes no data, because all nodes read one table.
+    pub(crate) fn query_outcome(&mut self, node: usize, id: TransactionId) {
+        let (at, name) = (self.coordinator(node).node_run, transaction_name(id));
+        let mut freshness = Freshness::Applied;
+        let answer = loop {
+            let rules = Rules::new(self.raft.table(), self.coordinator(node));
+            match coordinator::outcome(&rules, id, freshness) {
+                Ok(OutcomeStep::Answer(decision)) => break decision.to_string(),
+                Ok(OutcomeStep::ReadBarrier) if freshness == Freshness::Applied => {
+                    self.remark(format!("{at} passes a read barrier"));
+                    freshness = Freshness::Confirmed;
+                }
+                Ok(OutcomeStep::Undecided) => break "Undecided".to_owned(),
+                Err(Refusal::Expired { .. }) => break "Expired".to_owned(),
+                step @ (Ok(OutcomeStep::ReadBarrier) | Err(_)) => unreachable!("{step:?}"),
+            }
+        };
+        self.remark(format!("{at} → initiator {name} {answer}"));
     }
 
     /// The voting deadline passes by this leader's clock.

@@ -140,6 +140,10 @@ impl World {
                 let members = participants.iter().copied().map(participant).collect();
                 self.request_abort(*node, transaction(*id), members);
             }
+            Action::QueryOutcome {
+                node,
+                transaction: id,
+            } => self.query_outcome(*node, transaction(*id)),
             Action::Deadline {
                 node,
                 transaction: id,
@@ -219,6 +223,7 @@ impl World {
             | Action::TickCoordinator { node, .. }
             | Action::Commit { node, .. }
             | Action::RequestAbort { node, .. }
+            | Action::QueryOutcome { node, .. }
             | Action::Deadline { node, .. }
             | Action::Resend { node, .. }
             | Action::Read { node, .. }
