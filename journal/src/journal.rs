@@ -65,7 +65,7 @@ impl Journal {
 
     /// As [`append`](Journal::append), for a record that may linger: the writer delays it by up to
     /// [`Options::patience`](crate::Options::patience), so that more records share one forced write.
-    pub fn append_patiently(
+    pub fn append_lingering(
         &self,
         payload: impl Into<Bytes>,
         durable: impl FnOnce(Result<(), JournalFailure>) + Send + 'static,
@@ -79,11 +79,27 @@ impl Journal {
     }
 
     /// Ends the linger of all records appended so far. Call this after the last of several consecutive appends.
-    pub fn hurry(&self) {
+    pub fn end_linger(&self) {
         let state = self.shared.lock();
         if state.front().is_some() {
             self.shared.wake_now(state);
         }
+    }
+
+    /// An alias of [`append_lingering`](Journal::append_lingering).
+    #[deprecated(note = "use `append_lingering`")]
+    pub fn append_patiently(
+        &self,
+        payload: impl Into<Bytes>,
+        durable: impl FnOnce(Result<(), JournalFailure>) + Send + 'static,
+    ) -> Result<Sequence, AppendError> {
+        self.append_lingering(payload, durable)
+    }
+
+    /// An alias of [`end_linger`](Journal::end_linger).
+    #[deprecated(note = "use `end_linger`")]
+    pub fn hurry(&self) {
+        self.end_linger();
     }
 
     /// Appends a record that does not force a sync. The writer writes it soon and in order. It becomes durable with the next record that

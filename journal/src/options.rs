@@ -31,7 +31,7 @@ pub struct Options {
     /// Whether the owner reads records with [`Journal::read`](crate::Journal::read). This needs an open file for each segment and 8 bytes
     /// of memory for each record, so set it to false for a long journal that is only replayed. Default true.
     pub reads_back: bool,
-    /// Linger: how long a record passed to [`append_patiently`](crate::Journal::append_patiently) may wait to share a forced write with
+    /// Linger: how long a record passed to [`append_lingering`](crate::Journal::append_lingering) may wait to share a forced write with
     /// later records. Default 50 ms.
     pub patience: Duration,
 }

@@ -114,7 +114,7 @@ async fn flush_prepared(store: Arc<Store>, lifecycle: Arc<Lifecycle>) {
             _ = &mut stopped => return,
         }
         yield_to_ready_tasks().await;
-        store.hurry();
+        store.end_linger();
     }
 }
 

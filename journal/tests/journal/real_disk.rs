@@ -61,7 +61,7 @@ fn a_lone_record_is_durable_after_the_linger() {
         let (answer, answered) = mpsc::channel();
         let callback = move |result| answer.send(result).unwrap();
         let sequence = journal
-            .append_patiently(format!("end {number}"), callback)
+            .append_lingering(format!("end {number}"), callback)
             .unwrap();
         answered.recv().unwrap().unwrap();
         assert!(journal.durable() >= sequence);
@@ -73,7 +73,7 @@ fn a_lone_record_is_durable_after_the_linger() {
 }
 
 #[test]
-fn hurry_ends_the_linger() {
+fn a_linger_can_be_ended_early() {
     let directory = TempDir::new().unwrap();
     let disk = Arc::new(RealDisk::open(directory.path()).unwrap());
     let options = Options {
@@ -82,12 +82,12 @@ fn hurry_ends_the_linger() {
     };
     let (journal, writer) = Journal::open(disk, options, &mut ignore).unwrap();
     let running = writer.spawn().unwrap();
-    // The writer may write the first record before it lingers. The others would linger for ten minutes without `hurry`.
+    // The writer may write the first record before it lingers. The others would linger for ten minutes without `end_linger`.
     for number in 0..3 {
         let (answer, answered) = mpsc::channel();
         let callback = move |result| answer.send(result).unwrap();
-        journal.append_patiently(format!("{number}"), callback).unwrap();
-        journal.hurry();
+        journal.append_lingering(format!("{number}"), callback).unwrap();
+        journal.end_linger();
         answered.recv_timeout(Duration::from_secs(60)).unwrap().unwrap();
     }
     journal.close();

@@ -140,9 +140,9 @@ impl Store {
         let sequence = if confirms_early {
             self.journal.append_lazily(payload)
         } else {
-            // The record lingers; for a Prepared record `hurry` ends the linger. An outcome can wait, because the branch holds nothing and
+            // The record lingers; `end_linger` flushes a Prepared record. An outcome can wait, because the branch holds nothing and
             // its initiator has been answered: the linger delays only the acknowledgement.
-            self.journal.append_patiently(payload, |_| ())
+            self.journal.append_lingering(payload, |_| ())
         };
         let sequence = sequence.map_err(refused_append)?;
         if confirms_early {
@@ -201,8 +201,8 @@ impl Store {
     }
 
     /// Ends the linger of all appended records.
-    pub(crate) fn hurry(&self) {
-        self.journal.hurry();
+    pub(crate) fn end_linger(&self) {
+        self.journal.end_linger();
     }
 
     /// Returns the limit of queued bytes above which new branches are refused, if the journal's queue exceeds it. The rest of the queue is

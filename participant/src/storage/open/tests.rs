@@ -116,7 +116,7 @@ fn run_generation(disk: &SimulatedDisk, table: &MemoryTable, number: u64) -> Opt
             store.record(ended, &committed(ended)).ok()?;
         }
         if n % 3 == 0 {
-            store.hurry();
+            store.end_linger();
             if writer.step() == Step::Failed {
                 return None;
             }
