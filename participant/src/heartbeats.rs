@@ -9,7 +9,7 @@ use tokio::time::{Instant, timeout};
 
 use crate::branch::{Branches, Dependencies};
 use crate::lifecycle::Lifecycle;
-use crate::resource_manager::{CallSupervisor, SharedCalls};
+use crate::resource_manager::{CallSupervisor, SharedJournalClient};
 use crate::shared_journal::{HEARTBEAT_INTERVAL, SharedState};
 use crate::{ParticipantOptions, ResourceError};
 
@@ -21,7 +21,7 @@ const READINESS_TIMEOUT: Duration = Duration::from_secs(5);
 const ADDRESS_CONFLICT_INTERVAL: Duration = Duration::from_secs(15);
 
 pub(crate) struct Heartbeats {
-    shared: Arc<SharedCalls>,
+    shared: Arc<SharedJournalClient>,
     options: Arc<ParticipantOptions>,
     supervisor: Arc<CallSupervisor>,
     branches: Arc<Branches>,

@@ -8,13 +8,13 @@ use unanimo_core::{Position, TransactionId};
 
 use super::dependencies::Dependencies;
 use crate::lifecycle::Lifecycle;
-use crate::resource_manager::SharedCalls;
+use crate::resource_manager::SharedJournalClient;
 use crate::storage::Store;
 
 pub(super) struct JournalPositions {
     start: Witness,
     store: Arc<Store>,
-    shared: Option<Arc<SharedCalls>>,
+    shared: Option<Arc<SharedJournalClient>>,
     lifecycle: Arc<Lifecycle>,
 }
 

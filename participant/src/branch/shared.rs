@@ -18,13 +18,13 @@ use super::registry::Branches;
 use crate::error::Refusal;
 use crate::lifecycle::{Lifecycle, spawn_tracked};
 use crate::resource_manager::{
-    CallSupervisor, JournaledBranch, Release, ResourceCalls, SharedCalls, StuckBranches, StuckCall,
+    CallSupervisor, JournaledBranch, Release, ResourceCalls, SharedJournalClient, StuckBranches, StuckCall,
 };
 
 /// The branches of a participant whose processes share a journal.
 pub(crate) struct SharedBranches {
     branches: Arc<Branches>,
-    shared: Arc<SharedCalls>,
+    shared: Arc<SharedJournalClient>,
     calls: Arc<ResourceCalls>,
     supervisor: Arc<CallSupervisor>,
     stuck: Arc<StuckBranches>,
@@ -55,7 +55,7 @@ impl SharedBranches {
     }
 
     /// The calls of the shared journal.
-    pub(crate) fn journal_calls(&self) -> Arc<SharedCalls> {
+    pub(crate) fn journal_calls(&self) -> Arc<SharedJournalClient> {
         Arc::clone(&self.shared)
     }
 

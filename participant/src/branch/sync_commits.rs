@@ -9,7 +9,7 @@ use unanimo_core::participant::shared_commit_witness;
 use super::dependencies::Dependencies;
 use super::registry::Branches;
 use crate::lifecycle::Lifecycle;
-use crate::resource_manager::{PendingCommit, PendingSync, ResourceCalls, SharedCalls};
+use crate::resource_manager::{PendingCommit, PendingSync, ResourceCalls, SharedJournalClient};
 
 pub(crate) struct CommitSyncer {
     branches: Arc<Branches>,
@@ -77,7 +77,7 @@ impl CommitSyncer {
         }
     }
 
-    async fn sync_shared(&self, shared: &SharedCalls, commits: Vec<PendingCommit>) {
+    async fn sync_shared(&self, shared: &SharedJournalClient, commits: Vec<PendingCommit>) {
         let Some(synced) = self.calls.sync_shared(shared).await else {
             return;
         };

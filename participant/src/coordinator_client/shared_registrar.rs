@@ -25,7 +25,7 @@ use crate::backoff::Jitter;
 use crate::branch::SharedBranches;
 use crate::heartbeats::Heartbeats;
 use crate::lifecycle::Lifecycle;
-use crate::resource_manager::{CallSupervisor, SharedCalls};
+use crate::resource_manager::{CallSupervisor, SharedJournalClient};
 use crate::shared_journal::{HEARTBEAT_INTERVAL, SharedState};
 use crate::{ParticipantOptions, StopReason};
 
@@ -39,7 +39,7 @@ pub(crate) struct SharedRegistrar {
     pub(crate) credentials: Option<Credentials>,
     pub(crate) identity: IdentityHeader,
     pub(crate) options: Arc<ParticipantOptions>,
-    pub(crate) shared: Arc<SharedCalls>,
+    pub(crate) shared: Arc<SharedJournalClient>,
     pub(crate) supervisor: Arc<CallSupervisor>,
     pub(crate) heartbeats: Arc<Heartbeats>,
     pub(crate) shared_branches: Arc<SharedBranches>,

@@ -30,7 +30,7 @@ use crate::observer::observe;
 use crate::peers::Peers;
 use crate::resource_manager::{
     AnyResourceManager, BindingFile, BindingGuard, CallSupervisor, HoldRestorer, PendingSync, ResourceCalls,
-    SharedCalls, StuckBranches,
+    SharedJournalClient, StuckBranches,
 };
 use crate::statistics::Counters;
 use crate::storage::{BranchTable, ReplayResult, Store};
@@ -60,7 +60,7 @@ struct Assembly {
     parts: Parts,
     manager: Arc<dyn AnyResourceManager>,
     /// None with a data folder.
-    shared_calls: Option<Arc<SharedCalls>>,
+    shared_journal_client: Option<Arc<SharedJournalClient>>,
     client: Client,
     identity: IdentityHeader,
     lifecycle: Arc<Lifecycle>,
@@ -113,8 +113,8 @@ impl Assembly {
             None => {}
         }
         let identity = IdentityHeader::of(Caller::Participant);
-        let shared_calls = shared_calls(&options, &parts, manager.as_ref(), &identity)?;
-        if shared_calls.is_some() && address.is_unspecified() {
+        let shared_journal_client = shared_journal_client(&options, &parts, manager.as_ref(), &identity)?;
+        if shared_journal_client.is_some() && address.is_unspecified() {
             let address = options.address;
             return Err(StartError::NoHost { address });
         }
@@ -128,7 +128,7 @@ impl Assembly {
             credentials,
             parts,
             manager,
-            shared_calls,
+            shared_journal_client,
             identity,
         })
     }
@@ -191,7 +191,7 @@ impl Assembly {
             disk_executor,
         ));
         let restorer = Arc::new(HoldRestorer::new(&self.manager, &supervisor, &stuck, lifecycle));
-        let (manager, shared) = (Arc::clone(&self.manager), self.shared_calls.clone());
+        let (manager, shared) = (Arc::clone(&self.manager), self.shared_journal_client.clone());
         let calls = ResourceCalls::new(
             manager,
             shared,
@@ -300,12 +300,12 @@ impl Assembly {
 }
 
 /// The calls to the shared journal and to the other processes of this participant. None with a data folder.
-fn shared_calls(
+fn shared_journal_client(
     options: &ParticipantOptions,
     parts: &Parts,
     manager: &dyn AnyResourceManager,
     identity: &IdentityHeader,
-) -> Result<Option<Arc<SharedCalls>>, StartError> {
+) -> Result<Option<Arc<SharedJournalClient>>, StartError> {
     let Some(journal) = manager.shared_journal() else {
         return Ok(None);
     };
@@ -316,7 +316,7 @@ fn shared_calls(
     let (name, clock) = (options.name.clone(), Arc::clone(&parts.clock));
     let (cluster, connector) = (options.cluster.clone(), Arc::clone(&parts.connector));
     let peers = Peers::new(cluster, identity.clone(), name, connector, Arc::clone(&clock));
-    let calls = SharedCalls::new(journal, peers, options, clock, identity.clone());
+    let calls = SharedJournalClient::new(journal, peers, options, clock, identity.clone());
     Ok(Some(Arc::new(calls)))
 }
 

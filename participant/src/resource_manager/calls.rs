@@ -16,7 +16,7 @@ use unanimo_core::{BUSY, Generation, Operation, Resolution, TransactionId};
 pub(crate) use self::shared::{JournaledBranch, MAX_POLL_BACKOFF, POLL_INTERVAL};
 use super::any_resource_manager::AnyResourceManager;
 use super::restore::HoldRestorer;
-use super::shared_calls::{LOCKED, SharedCalls};
+use super::shared_journal_client::{LOCKED, SharedJournalClient};
 use super::stuck::{Release, StuckBranches, StuckCall};
 use super::supervisor::{CallFailure, CallSupervisor, error_text, truncate_reason};
 use crate::lifecycle::Lifecycle;
@@ -31,7 +31,7 @@ const MAY_BE_COMMITTED: &str = "another process may have committed it and delete
 /// Makes the calls to the resource manager. Once the participant has stopped, the users of this type cancel running calls by dropping them.
 pub(crate) struct ResourceCalls {
     manager: Arc<dyn AnyResourceManager>,
-    shared: Option<Arc<SharedCalls>>,
+    shared: Option<Arc<SharedJournalClient>>,
     supervisor: Arc<CallSupervisor>,
     restorer: Arc<HoldRestorer>,
     stuck: Arc<StuckBranches>,
@@ -67,7 +67,7 @@ enum PrepareAttempt {
 impl ResourceCalls {
     pub(crate) fn new(
         manager: Arc<dyn AnyResourceManager>,
-        shared: Option<Arc<SharedCalls>>,
+        shared: Option<Arc<SharedJournalClient>>,
         supervisor: &Arc<CallSupervisor>,
         restorer: &Arc<HoldRestorer>,
         stuck: &Arc<StuckBranches>,
@@ -87,7 +87,7 @@ impl ResourceCalls {
     }
 
     /// The journal in the database. None for a participant with a data folder.
-    pub(crate) fn shared(&self) -> Option<&Arc<SharedCalls>> {
+    pub(crate) fn shared(&self) -> Option<&Arc<SharedJournalClient>> {
         self.shared.as_ref()
     }
 

@@ -9,7 +9,7 @@ mod ended_transactions;
 mod missing_holds;
 mod pending_sync;
 mod restore;
-mod shared_calls;
+mod shared_journal_client;
 mod stuck;
 mod supervisor;
 
@@ -23,7 +23,7 @@ pub(crate) use calls::{JournaledBranch, MAX_POLL_BACKOFF, POLL_INTERVAL, Resourc
 pub(crate) use ended_transactions::EndedTransactions;
 pub(crate) use pending_sync::{PendingCommit, PendingSync};
 pub(crate) use restore::HoldRestorer;
-pub(crate) use shared_calls::SharedCalls;
+pub(crate) use shared_journal_client::SharedJournalClient;
 pub use stuck::{NotSetAside, SettleError, StuckBranch, StuckCall};
 pub(crate) use stuck::{Release, StuckBranches};
 pub(crate) use supervisor::CallSupervisor;

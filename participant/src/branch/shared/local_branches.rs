@@ -9,12 +9,12 @@ use unanimo_core::{
 
 use crate::branch::entry::{Entry, Requester};
 use crate::branch::registry::Branches;
-use crate::resource_manager::SharedCalls;
+use crate::resource_manager::SharedJournalClient;
 
 #[derive(Clone)]
 pub(super) struct LocalBranches {
     branches: Arc<Branches>,
-    shared: Arc<SharedCalls>,
+    shared: Arc<SharedJournalClient>,
 }
 
 /// The result of updating the local entry of a branch after a read of the shared journal.
@@ -28,7 +28,7 @@ pub(super) enum Replacement {
 }
 
 impl LocalBranches {
-    pub(super) fn new(branches: &Arc<Branches>, shared: &Arc<SharedCalls>) -> Self {
+    pub(super) fn new(branches: &Arc<Branches>, shared: &Arc<SharedJournalClient>) -> Self {
         Self {
             branches: Arc::clone(branches),
             shared: Arc::clone(shared),

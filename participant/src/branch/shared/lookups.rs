@@ -15,7 +15,7 @@ use crate::branch::dependencies::Dependencies;
 use crate::error::Refusal;
 use crate::peers::{PeerAnswer, UnappliedDecision};
 use crate::resource_manager::{
-    CallSupervisor, JournaledBranch, MAX_POLL_BACKOFF, POLL_INTERVAL, ResourceCalls, SharedCalls,
+    CallSupervisor, JournaledBranch, MAX_POLL_BACKOFF, POLL_INTERVAL, ResourceCalls, SharedJournalClient,
 };
 
 /// Maximum concurrent lookups for messages.
@@ -38,7 +38,7 @@ pub(super) enum AnswerSource {
 
 pub(super) struct Lookups {
     local: LocalBranches,
-    shared: Arc<SharedCalls>,
+    shared: Arc<SharedJournalClient>,
     calls: Arc<ResourceCalls>,
     supervisor: Arc<CallSupervisor>,
     permits: Semaphore,
@@ -73,7 +73,11 @@ impl MessageLookup<'_> {
 
 // The private methods that return an `Option` return None if the participant stops.
 impl Lookups {
-    pub(super) fn new(local: LocalBranches, shared: &Arc<SharedCalls>, dependencies: &Dependencies) -> Self {
+    pub(super) fn new(
+        local: LocalBranches,
+        shared: &Arc<SharedJournalClient>,
+        dependencies: &Dependencies,
+    ) -> Self {
         Self {
             local,
             shared: Arc::clone(shared),

@@ -20,7 +20,7 @@ use super::{PrepareAttempt, ResourceCalls};
 use crate::ResourceError;
 use crate::peers::PeerAnswer;
 use crate::resource_error::OtherHolder;
-use crate::resource_manager::shared_calls::{LOCKED, SharedCalls};
+use crate::resource_manager::shared_journal_client::{LOCKED, SharedJournalClient};
 use crate::resource_manager::supervisor::truncate_reason;
 use crate::shared_journal::{CLOSED, Lookup, Promise, SharedState};
 
@@ -77,7 +77,7 @@ impl ResourceCalls {
     /// Passes the operation of a one-shot transaction to the resource manager, and records the promise. None if the participant stops.
     pub(crate) async fn prepare_and_promise(
         &self,
-        shared: &SharedCalls,
+        shared: &SharedJournalClient,
         transaction: TransactionId,
         operation: &Operation,
         request: PrepareRequest,
@@ -126,7 +126,7 @@ impl ResourceCalls {
     /// another has refused. `Some(None)` if the vote is still unknown.
     async fn ask_holder(
         &self,
-        shared: &SharedCalls,
+        shared: &SharedJournalClient,
         transaction: TransactionId,
         request: &PrepareRequest,
     ) -> Option<Option<Resolution>> {
@@ -157,7 +157,7 @@ impl ResourceCalls {
     /// answering, or if the participant stops.
     pub(crate) async fn forward_to_holder(
         &self,
-        shared: &SharedCalls,
+        shared: &SharedJournalClient,
         address: &str,
         transaction: TransactionId,
         input: &BranchInput,
@@ -210,7 +210,7 @@ impl ResourceCalls {
     }
 
     /// Locks a transaction that this process has joined with read-only operations. None if the participant stops.
-    async fn lock(&self, shared: &SharedCalls, transaction: TransactionId) -> Option<Resolution> {
+    async fn lock(&self, shared: &SharedJournalClient, transaction: TransactionId) -> Option<Resolution> {
         let call = async {
             match shared.journal.lock(transaction).await {
                 Err(ResourceError::Failed { source }) if source.is::<OtherHolder>() => {
@@ -246,7 +246,7 @@ impl ResourceCalls {
     /// Records the promise for a branch whose operations have already run. None if the participant stops.
     pub(crate) async fn promise(
         &self,
-        shared: &SharedCalls,
+        shared: &SharedJournalClient,
         transaction: TransactionId,
         held: Bytes,
         request: PrepareRequest,
@@ -265,7 +265,7 @@ impl ResourceCalls {
     /// As [`promise`](Self::promise), but a No or ReadOnly only reflects the work of this process.
     async fn try_promise(
         &self,
-        shared: &SharedCalls,
+        shared: &SharedJournalClient,
         transaction: TransactionId,
         held: Bytes,
         request: PrepareRequest,
@@ -305,7 +305,7 @@ impl ResourceCalls {
     /// writing its promise.
     async fn find_after_holder(
         &self,
-        shared: &SharedCalls,
+        shared: &SharedJournalClient,
         transaction: TransactionId,
         deadline: Timestamp,
     ) -> Option<JournaledBranch> {
@@ -323,7 +323,7 @@ impl ResourceCalls {
     /// As [`find`](Self::find), but waits until a newer version has finished a promise that this one cannot read.
     async fn find_readable(
         &self,
-        shared: &SharedCalls,
+        shared: &SharedJournalClient,
         transaction: TransactionId,
     ) -> Option<JournaledBranch> {
         let mut backoff = Backoff::new(POLL_INTERVAL, MAX_POLL_BACKOFF);
@@ -338,7 +338,7 @@ impl ResourceCalls {
     /// Looks a transaction up in the shared journal. None if the participant stops.
     pub(crate) async fn find(
         &self,
-        shared: &SharedCalls,
+        shared: &SharedJournalClient,
         transaction: TransactionId,
     ) -> Option<JournaledBranch> {
         let found = self
@@ -351,7 +351,7 @@ impl ResourceCalls {
     /// As [`find`](Self::find), without retries. `Some(None)` if the lookup has failed.
     pub(crate) async fn try_find(
         &self,
-        shared: &SharedCalls,
+        shared: &SharedJournalClient,
         transaction: TransactionId,
     ) -> Option<Option<JournaledBranch>> {
         let call = async { shared.journal.find(transaction).await };
@@ -359,7 +359,11 @@ impl ResourceCalls {
         Some(found.map(|found| Self::decode_lookup(shared, transaction, found)))
     }
 
-    fn decode_lookup(shared: &SharedCalls, transaction: TransactionId, found: Lookup) -> JournaledBranch {
+    fn decode_lookup(
+        shared: &SharedJournalClient,
+        transaction: TransactionId,
+        found: Lookup,
+    ) -> JournaledBranch {
         match found {
             Lookup::Nothing => JournaledBranch::Nothing,
             Lookup::Held { by } => JournaledBranch::Held { by },
@@ -378,7 +382,7 @@ impl ResourceCalls {
     }
 
     /// Sends a heartbeat, and returns the state that the processes share. None if the participant stops.
-    pub(crate) async fn heartbeat(&self, shared: &SharedCalls, address: &str) -> Option<SharedState> {
+    pub(crate) async fn heartbeat(&self, shared: &SharedJournalClient, address: &str) -> Option<SharedState> {
         self.supervisor
             .retry_until_done("heartbeat", || shared.journal.heartbeat(address))
             .await
@@ -397,7 +401,7 @@ impl ResourceCalls {
     /// Records durably in the shared journal that an operator has applied a Commit, and returns its witness. None if the participant stops.
     pub(crate) async fn share_settled(
         &self,
-        shared: &SharedCalls,
+        shared: &SharedJournalClient,
         transaction: TransactionId,
         request_hash: RequestHash,
     ) -> Option<Witness> {
@@ -415,14 +419,14 @@ impl ResourceCalls {
 
     /// Makes earlier commits durable, provided that they began in the returned generation: see [`shared_commit_witness`]. None if the
     /// participant stops.
-    pub(crate) async fn sync_shared(&self, shared: &SharedCalls) -> Option<Witness> {
+    pub(crate) async fn sync_shared(&self, shared: &SharedJournalClient) -> Option<Witness> {
         self.supervisor
             .retry_until_done("sync", || Box::pin(shared.sync()))
             .await
     }
 }
 
-fn promise_of(shared: &SharedCalls, request: PrepareRequest) -> Prepared {
+fn promise_of(shared: &SharedJournalClient, request: PrepareRequest) -> Prepared {
     // The redo is empty, because the database keeps the data that a commit needs.
     request.into_promise(Bytes::new(), shared.clock.now())
 }
@@ -430,7 +434,7 @@ fn promise_of(shared: &SharedCalls, request: PrepareRequest) -> Prepared {
 /// Decodes a promise. None if a newer software version wrote the record, which can happen because processes of two versions may share the
 /// journal.
 fn read_promise(
-    shared: &SharedCalls,
+    shared: &SharedJournalClient,
     transaction: TransactionId,
     witness: Witness,
     record: &Bytes,

@@ -20,7 +20,7 @@ use crate::{ParticipantOptions, ResourceError};
 pub(super) const LOCKED: &[u8] = b"\0unanimo-participant locked";
 
 /// The shared journal, and the progress of this process in it.
-pub(crate) struct SharedCalls {
+pub(crate) struct SharedJournalClient {
     pub(crate) journal: Arc<dyn SharedJournal>,
     /// The other processes.
     pub(crate) peers: Peers,
@@ -42,7 +42,7 @@ struct Progress {
     closed: Option<TransactionId>,
 }
 
-impl SharedCalls {
+impl SharedJournalClient {
     pub(crate) fn new(
         journal: Arc<dyn SharedJournal>,
         peers: Peers,
