@@ -44,10 +44,9 @@ impl LimitedUser {
         let mut blocker = self.world.connect().await;
         let lock = "start transaction; select * from sold for update";
         blocker.query_drop(lock).await.unwrap();
-        let blocked = "delete from sold";
-        let operation = Script::new(&["update stock set free = 0", blocked]);
+        let operation = Script::new(&["update stock set free = 0", "insert into sold values ('lamp')"]);
         let waits = format!(
-            "select count(*) from information_schema.processlist where user = '{}' and info = '{blocked}'",
+            "select count(*) from information_schema.processlist where user = '{}' and info like 'insert into sold%'",
             self.name
         );
         tokio::select! {
