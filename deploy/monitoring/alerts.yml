@@ -55,7 +55,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} addresses of participant {{ $labels.participant }} get no calls; its other processes serve them."
+          summary: "{{ $value }} addresses of participant {{ $labels.participant }} get no calls; its other addresses get them instead."
           action: A process of the service hangs or is unreachable, and the service still lists it.
       - alert: UnanimoParticipantNotRegistered
         expr: unanimo_participant_registered == 0

@@ -21,7 +21,7 @@ use unanimo_simulation::SimulateArguments;
 
 use common_arguments::CommonArguments;
 
-/// The allocator of the `unanimo` binary. It makes the simulator 10% faster.
+/// The allocator of the `unanimo` binary. The simulator spends much of its time allocating.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

@@ -27,7 +27,7 @@ pub(crate) struct Run<S: Service> {
     running: Option<RunningService<S::Manager>>,
     schedule: Schedule,
     /// Whether the schedule may cut the power after replies. A rule can turn this off.
-    crashes_after_replies: bool,
+    crashes_after_answers: bool,
     /// How many power cuts and duplicate messages the schedule has injected.
     interventions: u32,
     /// The write of the participant's disk at which the power will be cut.
@@ -59,7 +59,7 @@ impl<S: Service> Run<S> {
             world,
             running: None,
             schedule,
-            crashes_after_replies: true,
+            crashes_after_answers: true,
             interventions: 0,
             journal_cut: None,
             trigger_armed: false,
@@ -127,11 +127,11 @@ impl<S: Service> Run<S> {
 
     /// Stops cutting the power after replies: the rule cuts it explicitly.
     pub(crate) fn stop_crashes_after_answers(&mut self) {
-        self.crashes_after_replies = false;
+        self.crashes_after_answers = false;
     }
 
     fn cuts_after_answers(&self) -> bool {
-        self.crashes_after_replies && self.schedule.cuts_after_answers()
+        self.crashes_after_answers && self.schedule.cuts_after_answers()
     }
 
     /// Cuts the power; the next message restarts the service.

@@ -332,7 +332,7 @@ impl Driver {
         Ok(())
     }
 
-    /// Removes a participant permanently.
+    /// Removes a participant that is permanently gone. Its name can register again.
     pub(crate) async fn remove_participant(&self, participant: ParticipantId) -> Result<(), SettingError> {
         let shared = &self.shared;
         shared.leader.term()?;

@@ -54,7 +54,8 @@ use state::DriverState;
 use state::in_doubt::InDoubtTransactions;
 use transaction_usage::Load;
 
-/// Runs transactions. Cheap to clone.
+/// The facade that the gRPC handlers call. Each submodule adds the methods for its requests; the data is private to the parts of
+/// [`DriverState`] and [`RequestState`]. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Driver {
     shared: Arc<DriverState>,

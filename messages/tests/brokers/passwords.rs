@@ -1,4 +1,4 @@
-//! Waits for a subscriber whose password or key is changed.
+//! Helpers for tests that rotate the password or key of a subscriber.
 
 use tokio::time::timeout;
 use unanimo_messages::Subscriber;

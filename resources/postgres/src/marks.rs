@@ -91,7 +91,7 @@ pub(crate) fn find(names: &Names, transaction: TransactionId) -> String {
 
 /// Like [`find`], but also writes the mark again. The first commit may have been interrupted while it waited for the synchronous standbys.
 /// Committing the new write waits for them again, which also makes the first commit durable.
-pub(crate) fn keep(names: &Names, transaction: TransactionId) -> String {
+pub(crate) fn rewrite(names: &Names, transaction: TransactionId) -> String {
     let participant = literal(&names.owner());
     writing(&format!(
         "update {TABLE} set prepared_by = prepared_by where participant = {participant} and transaction = '{transaction}' \

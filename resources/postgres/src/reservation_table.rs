@@ -140,7 +140,7 @@ pub(crate) fn leave_mark(names: &Names) -> String {
 
 /// Returns a row if the reservation waits for its decision, and writes the reservation again. The first commit may have been interrupted
 /// while it waited for the synchronous standbys. Committing the new write waits for them again, which also makes the first commit durable.
-pub(crate) fn keep(names: &Names, transaction: TransactionId) -> String {
+pub(crate) fn rewrite(names: &Names, transaction: TransactionId) -> String {
     format!(
         "update {TABLE} set reserved_by = reserved_by where {} and operation is not null and {FORCE_SYNCHRONOUS_COMMIT} is not null \
          returning 1",

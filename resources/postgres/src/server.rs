@@ -154,7 +154,7 @@ impl Server {
 
     /// Like [`has_mark`](Self::has_mark), but waits until the commit is as durable as the server's settings require.
     pub(crate) async fn rewrite_mark(&self, transaction: TransactionId) -> Result<bool, ResourceError> {
-        let found = self.rows(&marks::keep(&self.names, transaction)).await?;
+        let found = self.rows(&marks::rewrite(&self.names, transaction)).await?;
         Ok(!found.is_empty())
     }
 

@@ -13,9 +13,9 @@ use crate::raft::adapter::type_config::{Commands, Payload, TypeConfig, Vote};
 use crate::raft::log::purged_marker;
 use crate::raft::network::append_batcher::{AppendBatcher, MatchIndex};
 
-type Request = AppendEntriesRequest<TypeConfig>;
+type AppendRequest = AppendEntriesRequest<TypeConfig>;
 
-fn committed(index: u64) -> Request {
+fn committed(index: u64) -> AppendRequest {
     AppendEntriesRequest {
         vote: Vote::new_committed(3, 1),
         prev_log_id: Some(log_id(3, 9)),
@@ -24,7 +24,7 @@ fn committed(index: u64) -> Request {
     }
 }
 
-fn with_an_entry(index: u64) -> Request {
+fn with_an_entry(index: u64) -> AppendRequest {
     AppendEntriesRequest {
         entries: vec![entry(3, 10, &[])],
         ..committed(index)
@@ -32,7 +32,7 @@ fn with_an_entry(index: u64) -> Request {
 }
 
 /// The number of entries and the commit index of a request.
-fn summary(request: &Request) -> (usize, Option<u64>) {
+fn summary(request: &AppendRequest) -> (usize, Option<u64>) {
     let committed = request.leader_commit.map(|log_id| log_id.index);
     (request.entries.len(), committed)
 }
@@ -76,16 +76,16 @@ async fn commit_positions_wait_briefly_for_entries() {
 }
 
 /// The request with this entry, after the commit of the previous one.
-fn append(index: u64) -> Request {
-    Request {
+fn append(index: u64) -> AppendRequest {
+    AppendRequest {
         entries: vec![entry(3, index, &[])],
         ..commit(index - 1)
     }
 }
 
 /// The request that commits the last entry.
-fn commit(index: u64) -> Request {
-    Request {
+fn commit(index: u64) -> AppendRequest {
+    AppendRequest {
         prev_log_id: Some(log_id(3, index)),
         ..committed(index)
     }
@@ -93,8 +93,8 @@ fn commit(index: u64) -> Request {
 
 /// The stream to one follower.
 struct Follower {
-    sender: mpsc::UnboundedSender<Request>,
-    batcher: AppendBatcher<UnboundedReceiverStream<Request>>,
+    sender: mpsc::UnboundedSender<AppendRequest>,
+    batcher: AppendBatcher<UnboundedReceiverStream<AppendRequest>>,
     matched: MatchIndex,
 }
 
@@ -114,7 +114,7 @@ impl Follower {
     }
 
     /// The entries of each request that is sent without lingering.
-    fn send(&mut self, request: Request) -> Vec<Vec<u64>> {
+    fn send(&mut self, request: AppendRequest) -> Vec<Vec<u64>> {
         self.sender.send(request).unwrap();
         let sent = std::iter::from_fn(|| self.batcher.next().now_or_never().flatten());
         sent.map(|request| request.entries.iter().map(|entry| entry.log_id.index).collect())
@@ -149,7 +149,7 @@ async fn a_slow_commit_is_hedged_and_ends_thrifty_replication() {
     let (mut follower, begun) = (Follower::new(), Instant::now());
     assert!(follower.send(append(11)).is_empty());
     advance(Duration::from_millis(1)).await;
-    let pipelined = Request {
+    let pipelined = AppendRequest {
         leader_commit: Some(log_id(3, 10)),
         ..append(12)
     };
@@ -172,7 +172,7 @@ async fn large_entries_and_markers_neither_linger_nor_join_a_batch() {
 
 #[tokio::test(start_paused = true)]
 async fn a_gap_or_another_vote_begins_a_new_batch() {
-    let other_vote = Request {
+    let other_vote = AppendRequest {
         vote: Vote::new_committed(4, 1),
         ..append(12)
     };

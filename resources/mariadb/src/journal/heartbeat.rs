@@ -26,7 +26,7 @@ pub(super) struct HeartbeatConnection {
 }
 
 impl Journal {
-    /// Sends a heartbeat, fences processes whose heartbeat is overdue, and reads the state that all processes share. Begins a generation if
+    /// Sends a heartbeat, fences silent processes, and reads the state that all processes share. Begins a generation if
     /// the latest one has no live process.
     pub(crate) async fn read_shared_state(
         &self,

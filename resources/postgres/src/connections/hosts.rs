@@ -88,8 +88,8 @@ fn without_hosts(config: &Config) -> Config {
     copy
 }
 
-/// Returns the first success, or else all errors. Starts the next attempt after an error or after `delay`. Earlier attempts continue,
-/// because their host may only be slow.
+/// Hedged attempts: the next starts after an error or after `delay`, and earlier ones continue, because their host may only be slow.
+/// Returns the first success, or else all errors.
 pub(super) async fn first_success<T, E>(
     attempts: Vec<impl Future<Output = Result<T, E>>>,
     delay: Duration,

@@ -178,7 +178,7 @@ impl<D: Driver> JournalClient<D> {
         Ok(())
     }
 
-    /// Stores a heartbeat, fences processes whose heartbeat is overdue, and begins a new generation if the server has restarted or the
+    /// Stores a heartbeat, fences silent processes, and begins a new generation if the server has restarted or the
     /// tables are a copy.
     pub(super) async fn read_shared_state(
         &self,

@@ -108,7 +108,7 @@ pub(crate) fn claim_kind(names: &Names, kind: &str) -> String {
     )
 }
 
-/// Writes a heartbeat, with an asynchronous commit, and reads the shared state and the processes whose heartbeat is overdue.
+/// Writes a heartbeat, with an asynchronous commit, and reads the shared state and the [silent processes](from_silent).
 ///
 /// Resets heartbeats whose timestamp is in the future. Otherwise, after the server's clock has stepped back, a dead process would count as
 /// alive until the clock catches up.
@@ -139,7 +139,7 @@ pub(crate) fn evict(names: &Names, process: &str) -> String {
     )
 }
 
-/// The end of a query for the processes whose heartbeat is overdue. Skips those whose heartbeat the server is still writing.
+/// The end of a query for the silent processes: their heartbeat is overdue, and the server is not writing it at this moment.
 fn from_silent(names: &Names) -> String {
     let participant = literal(&names.owner());
     format!(

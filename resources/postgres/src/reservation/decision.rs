@@ -49,8 +49,8 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
         application: &str,
     ) -> Result<bool, ResourceError> {
         self.database.server().end_connection(application).await?;
-        let keep = table::keep(&self.database.server().names, transaction);
-        Ok(!self.database.server().rows(&keep).await?.is_empty())
+        let rewrite = table::rewrite(&self.database.server().names, transaction);
+        Ok(!self.database.server().rows(&rewrite).await?.is_empty())
     }
 
     /// Applies a decision. Idempotent. Returns false if there is no reservation.
