@@ -24,7 +24,7 @@ use super::delivery_window::DeliveryWindows;
 use super::failing_address::{self, FailingAddress};
 use super::failover;
 use super::health::{FaultyReply, HealthRegistry, HealthReport, ParticipantHealth};
-use super::messages::{MemberCall, Messages};
+use super::messages::MemberCall;
 use crate::driver::transaction_usage::TransactionUsage;
 use crate::metrics::{self, IgnoredReply, Reply};
 use crate::raft::Replica;
@@ -131,37 +131,11 @@ impl Participants {
         self.health.clear();
     }
 
-    /// Makes a call, without retries. Skips the delivery of a decision if the participant's data is lost, because an operator has settled
-    /// its branches.
-    ///
-    /// # Errors
-    ///
-    /// The call failed, or its reply was rejected. The member may have carried out the call.
-    pub(super) async fn call(
-        &self,
-        participant: &ParticipantId,
-        call: &MemberCall,
-        messages: &Messages,
-    ) -> Result<TransactionInput, Status> {
-        if matches!(call, MemberCall::Deliver { .. }) && self.is_lost(participant)? {
-            return Ok(TransactionInput::Acknowledged {
-                participant: participant.clone(),
-                witness: None,
-            });
-        }
-        let connection = self.connection(participant, messages.transaction)?;
-        let span = messages.call_span(participant, call);
-        let request = || self.wrap_message(messages.build(participant, call), &span);
-        let answer = connection.call(request).await;
-        self.read_reply(participant, messages.transaction, &connection, call, answer)
-            .inspect_err(|error| span.fail(error.code().description()))
-    }
-
     /// Converts the answer to a call into an input of the transaction.
     ///
     /// # Errors
     ///
-    /// The same as for [`call`](Self::call).
+    /// The call failed, or its reply was rejected. The member may have carried out the call.
     pub(super) fn read_reply(
         &self,
         participant: &ParticipantId,
@@ -361,7 +335,7 @@ impl Participants {
         )))
     }
 
-    fn is_lost(&self, participant: &ParticipantId) -> Result<bool, Status> {
+    pub(super) fn is_lost(&self, participant: &ParticipantId) -> Result<bool, Status> {
         let known = self.replica.registration(participant).map_err(storage_failed)?;
         Ok(known.is_some_and(|known| known.is_lost()))
     }

@@ -3,6 +3,7 @@
 //! The first attempt of each call goes over the stream to the member, batched with the calls of other transactions. A failed call is
 //! retried individually, and the retry may be a unary call.
 
+mod attempt;
 mod failed_calls;
 mod reply_set;
 mod retry;
@@ -17,10 +18,11 @@ use unanimo_core::{ParticipantId, TransactionEffect, TransactionInput};
 use unanimo_proto::exchange::{self, PendingCall, SendTiming};
 use unanimo_trace::Span;
 
+use self::attempt::{AddressedCall, Attempt, FailedAttempt};
 pub(crate) use self::failed_calls::FailedCalls;
 use self::failed_calls::TransactionFailures;
 use self::reply_set::{FailedCall, ReplySet, SentCall};
-use self::retry::{FailedAttempt, Retry};
+use self::retry::Retry;
 use crate::driver::participant_calls::client::Participants;
 use crate::driver::participant_calls::failing_address::can_fail_over;
 use crate::driver::participant_calls::messages::{MemberCall, Messages};
@@ -74,47 +76,38 @@ impl FanOut {
 
     /// Calls one member until it replies. A delivery to an unreachable participant may be left to the sweep.
     pub(crate) fn call(&mut self, participant: ParticipantId, call: MemberCall) {
-        let (permit, timing) = match call {
+        let to = AddressedCall { participant, call };
+        let (permit, timing) = match to.call {
             MemberCall::Prepare { .. } => (None, SendTiming::Urgent),
-            MemberCall::Deliver { .. } => match self.participants.windows.of(&participant).try_acquire() {
+            MemberCall::Deliver { .. } => match self.participants.windows.of(&to.participant).try_acquire() {
                 Some(permit) => (Some(permit), self.delivery_timing),
-                None => return self.retry(participant, call, None),
+                None => return self.retry(to, None),
             },
         };
-        let participants = &self.participants;
-        let Ok(connection) = participants.connection(&participant, self.messages.transaction) else {
-            return self.retry(participant, call, None);
+        // The retry reports the error, unless the member's data is lost and the delivery is skipped.
+        let Ok(attempt) = Attempt::begin(&self.participants, &self.messages, &to, permit) else {
+            return self.retry(to, None);
         };
-        let span = self.messages.call_span(&participant, &call);
-        let message = participants.wrap_message(self.messages.build(&participant, &call), &span);
+        let message = attempt.message(&self.participants, &self.messages, &to);
+        let (connection, listener) = (Arc::clone(attempt.connection()), Arc::clone(&self.replies));
         // Adds the call to the reply set before sending it, because the reply may come before `send` returns.
-        let sent = SentCall::new(
-            span,
-            self.messages.transaction,
-            participant,
-            call,
-            permit,
-            Arc::clone(&connection),
-        );
-        let number = self.replies.add(sent);
-        let listener = Arc::clone(&self.replies);
+        let number = self.replies.add(SentCall::new(to, attempt));
         match connection.send(listener, number, message, timing) {
             Some(pending) => self.pending.push(pending),
             None => {
-                if let Some((participant, call)) = self.replies.pop_unsent() {
-                    self.retry(participant, call, None);
+                if let Some(to) = self.replies.pop_unsent() {
+                    self.retry(to, None);
                 }
             }
         }
     }
 
     /// `failed` is None if the call was not made.
-    fn retry(&mut self, participant: ParticipantId, call: MemberCall, failed: Option<FailedAttempt>) {
+    fn retry(&mut self, to: AddressedCall, failed: Option<FailedAttempt>) {
         let retry = Box::new(Retry {
             participants: Arc::clone(&self.participants),
             messages: self.messages.clone(),
-            participant,
-            call,
+            to,
             failures: self.failures.get_or_insert_default().clone(),
         });
         self.retries
@@ -138,16 +131,14 @@ impl FanOut {
         for reply in replies {
             match reply {
                 Ok(input) => outcomes.push(CallOutcome::Replied(input)),
-                Err(FailedCall {
-                    participant,
-                    call,
-                    failed,
-                }) => {
+                Err(FailedCall { to, failed }) => {
                     let is_delayed = |failed: &FailedAttempt| !can_fail_over(&failed.error);
-                    if failed.as_ref().is_some_and(is_delayed) && matches!(call, MemberCall::Prepare { .. }) {
-                        outcomes.push(CallOutcome::VoteDelayed(participant.clone()));
+                    if failed.as_ref().is_some_and(is_delayed)
+                        && matches!(to.call, MemberCall::Prepare { .. })
+                    {
+                        outcomes.push(CallOutcome::VoteDelayed(to.participant.clone()));
                     }
-                    self.retry(participant, call, failed);
+                    self.retry(to, failed);
                 }
             }
         }

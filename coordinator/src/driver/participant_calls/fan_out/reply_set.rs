@@ -1,4 +1,5 @@
-//! Replies to the first attempts of parallel calls.
+//! Replies to the first attempts of parallel calls. The stream delivers them here directly, which is cheaper than a future for each call
+//! (decision 17).
 
 use std::future::poll_fn;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -6,35 +7,26 @@ use std::task::{Context, Poll, Waker};
 
 use tokio::time::Instant;
 use tonic::{Code, Status};
-use unanimo_core::{ParticipantId, TransactionId, TransactionInput};
+use unanimo_core::TransactionInput;
 use unanimo_proto::ParticipantAnswer;
 use unanimo_proto::exchange::{self, Listener, PendingCall};
-use unanimo_trace::Span;
 
-use super::retry::FailedAttempt;
+use super::attempt::{AddressedCall, Attempt, FailedAttempt};
 use crate::driver::participant_calls::client::Participants;
-use crate::driver::participant_calls::connection::ParticipantConnection;
-use crate::driver::participant_calls::delivery_window::Permit;
 use crate::driver::participant_calls::liveness::OpenCall;
 use crate::driver::participant_calls::messages::MemberCall;
 
 /// A sent call that awaits its reply.
 pub(super) struct SentCall {
-    span: Span,
-    transaction: TransactionId,
-    participant: ParticipantId,
-    call: MemberCall,
-    /// The permit from the delivery window; None for a Prepare.
-    permit: Option<Permit>,
-    connection: Arc<ParticipantConnection>,
+    to: AddressedCall,
+    attempt: Attempt,
     sent: Instant,
     _open: OpenCall,
 }
 
 /// A call to be retried.
 pub(super) struct FailedCall {
-    pub(super) participant: ParticipantId,
-    pub(super) call: MemberCall,
+    pub(super) to: AddressedCall,
     /// None if the call was not executed, because the participant does not support streams.
     pub(super) failed: Option<FailedAttempt>,
 }
@@ -42,60 +34,27 @@ pub(super) struct FailedCall {
 type CallResult = Result<TransactionInput, FailedCall>;
 
 impl SentCall {
-    pub(super) fn new(
-        span: Span,
-        transaction: TransactionId,
-        participant: ParticipantId,
-        call: MemberCall,
-        permit: Option<Permit>,
-        connection: Arc<ParticipantConnection>,
-    ) -> Self {
+    pub(super) fn new(to: AddressedCall, attempt: Attempt) -> Self {
         Self {
-            span,
-            transaction,
-            participant,
-            call,
-            permit,
-            _open: connection.begin_call(),
+            _open: attempt.connection().begin_call(),
             sent: Instant::now(),
-            connection,
+            to,
+            attempt,
         }
     }
 
-    /// Evaluates the answer. An acknowledged delivery releases its permit here, without waiting for the other members.
     fn reply(self, participants: &Participants, answer: Result<ParticipantAnswer, Status>) -> CallResult {
-        let Self {
-            span,
-            transaction,
-            participant,
-            call,
-            permit,
-            connection,
-            sent,
-            _open,
-        } = self;
-        let failed = match answer {
-            Err(error) if error.code() == Code::Unimplemented => None,
-            answer => match participants.read_reply(&participant, transaction, &connection, &call, answer) {
-                Ok(input) => {
-                    if matches!(call, MemberCall::Prepare { .. }) {
-                        connection.health().record_vote_latency(sent.elapsed());
-                    }
-                    if let Some(permit) = permit {
-                        permit.note_reply();
-                    }
-                    return Ok(input);
-                }
-                Err(error) => {
-                    span.fail(error.code().description());
-                    Some(FailedAttempt { permit, error })
-                }
-            },
-        };
-        Err(FailedCall {
-            participant,
-            call,
-            failed,
+        let (to, connection) = (self.to, Arc::clone(self.attempt.connection()));
+        if matches!(&answer, Err(error) if error.code() == Code::Unimplemented) {
+            return Err(FailedCall { to, failed: None });
+        }
+        let replied = self.attempt.finish(participants, &to, answer);
+        if replied.is_ok() && matches!(to.call, MemberCall::Prepare { .. }) {
+            connection.health().record_vote_latency(self.sent.elapsed());
+        }
+        replied.map_err(|failed| FailedCall {
+            to,
+            failed: Some(failed),
         })
     }
 }
@@ -145,9 +104,9 @@ impl ReplySet {
     }
 
     /// Removes the last call, which could not be sent.
-    pub(super) fn pop_unsent(&self) -> Option<(ParticipantId, MemberCall)> {
+    pub(super) fn pop_unsent(&self) -> Option<AddressedCall> {
         let sent = self.lock().sent.pop()??;
-        Some((sent.participant, sent.call))
+        Some(sent.to)
     }
 
     /// Resolves when there are replies to take. Cancel safe.

@@ -5,9 +5,10 @@ use std::sync::Arc;
 
 use tokio::time::sleep;
 use tonic::Status;
-use unanimo_core::{ParticipantId, TransactionInput};
+use unanimo_core::TransactionInput;
 use unanimo_proto::{ErrorReason, describe, reason_of, retry_after};
 
+use super::attempt::{AddressedCall, Attempt, FailedAttempt};
 use super::failed_calls::TransactionFailures;
 use crate::driver::participant_calls::backoff::call_backoff;
 use crate::driver::participant_calls::client::Participants;
@@ -16,18 +17,11 @@ use crate::driver::participant_calls::failing_address::can_fail_over;
 use crate::driver::participant_calls::messages::{MemberCall, Messages};
 use crate::metrics::{self, Alarm};
 
-pub(super) struct FailedAttempt {
-    /// The permit from the delivery window; None for a Prepare.
-    pub(super) permit: Option<Permit>,
-    pub(super) error: Status,
-}
-
 /// Retries a call to one member until it succeeds.
 pub(super) struct Retry {
     pub(super) participants: Arc<Participants>,
     pub(super) messages: Messages,
-    pub(super) participant: ParticipantId,
-    pub(super) call: MemberCall,
+    pub(super) to: AddressedCall,
     pub(super) failures: TransactionFailures,
 }
 
@@ -45,22 +39,19 @@ impl Retry {
             let FailedAttempt { permit, error } = match failed.take() {
                 Some(failed) => failed,
                 None => {
-                    let permit = match self.call {
+                    let permit = match self.to.call {
                         MemberCall::Prepare { .. } => None,
-                        MemberCall::Deliver { .. } => {
-                            Some(self.participants.windows.of(&self.participant).acquire().await?)
-                        }
+                        MemberCall::Deliver { .. } => Some(
+                            self.participants
+                                .windows
+                                .of(&self.to.participant)
+                                .acquire()
+                                .await?,
+                        ),
                     };
-                    let participants = &self.participants;
-                    let called = participants.call(&self.participant, &self.call, &self.messages);
-                    match called.await {
-                        Ok(input) => {
-                            if let Some(permit) = permit {
-                                permit.note_reply();
-                            }
-                            return Some(input);
-                        }
-                        Err(error) => FailedAttempt { permit, error },
+                    match self.attempt(permit).await {
+                        Ok(input) => return Some(input),
+                        Err(failed) => failed,
                     }
                 }
             };
@@ -79,7 +70,7 @@ impl Retry {
             } else {
                 permit.note_no_reply();
             }
-            let window = self.participants.windows.of(&self.participant);
+            let window = self.participants.windows.of(&self.to.participant);
             if self.participants.transaction_usage.is_over_completing_limit() {
                 window.leave_to_sweep();
                 return None;
@@ -91,11 +82,37 @@ impl Retry {
         }
     }
 
+    /// Makes one attempt. Skips a delivery if the participant's data is lost, because an operator has settled its branches.
+    async fn attempt(&self, permit: Option<Permit>) -> Result<TransactionInput, FailedAttempt> {
+        let (participants, messages, to) = (&*self.participants, &self.messages, &self.to);
+        let is_skipped = match to.call {
+            MemberCall::Prepare { .. } => Ok(false),
+            MemberCall::Deliver { .. } => participants.is_lost(&to.participant),
+        };
+        match is_skipped {
+            Ok(false) => {}
+            Ok(true) => {
+                if let Some(permit) = permit {
+                    permit.note_reply();
+                }
+                return Ok(TransactionInput::Acknowledged {
+                    participant: to.participant.clone(),
+                    witness: None,
+                });
+            }
+            Err(error) => return Err(FailedAttempt { permit, error }),
+        }
+        let attempt = Attempt::begin(participants, messages, to, permit)?;
+        let message = || attempt.message(participants, messages, to);
+        let answer = attempt.connection().call(message).await;
+        attempt.finish(participants, to, answer)
+    }
+
     /// Counts and logs a failure. A violation is logged once, because it repeats until an operator acts.
     fn report(&self, error: &Status, has_logged_violation: &mut bool) {
-        let (tx, participant) = (self.messages.transaction, &self.participant);
+        let (tx, participant) = (self.messages.transaction, &self.to.participant);
         self.failures.add(participant, error);
-        match &self.call {
+        match &self.to.call {
             MemberCall::Prepare { .. } => {
                 tracing::debug!(transaction = %tx, %participant, error = describe(error), "Prepare failed; retrying until the voting deadline");
             }
