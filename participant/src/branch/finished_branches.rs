@@ -15,7 +15,8 @@ use crate::resource_manager::{EndedTransactions, ResourceCalls};
 use crate::storage::Store;
 use crate::{DiskExecutor, ParticipantOptions, StopReason};
 
-/// Linger after the backlog for the branch table is drained, so that the next batch can fill. Each batch wakes a blocking thread.
+/// Linger after the backlog for the branch table is drained, so that the next batch can fill. Each batch wakes a blocking thread, and
+/// with a shared journal it also costs a statement that deletes the records of its promises.
 const FLUSH_DELAY: Duration = Duration::from_millis(20);
 
 /// The minimum [`unremembered`](ParticipantOptions::unremembered) for the linger. During a linger the backlog could reach a lower limit.
