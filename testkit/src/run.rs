@@ -26,7 +26,7 @@ pub(crate) struct Run<S: Service> {
     world: World<S>,
     running: Option<RunningService<S::Manager>>,
     schedule: Schedule,
-    /// Whether the schedule may cut the power after replies. A rule can turn this off.
+    /// Whether the schedule may cut the power after answers. A rule can turn this off.
     crashes_after_answers: bool,
     /// How many power cuts and duplicate messages the schedule has injected.
     interventions: u32,
@@ -125,7 +125,7 @@ impl<S: Service> Run<S> {
         at_a_call || at_a_write
     }
 
-    /// Stops cutting the power after replies: the rule cuts it explicitly.
+    /// Stops cutting the power after answers: the rule cuts it explicitly.
     pub(crate) fn stop_crashes_after_answers(&mut self) {
         self.crashes_after_answers = false;
     }

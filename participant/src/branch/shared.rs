@@ -54,8 +54,7 @@ impl SharedBranches {
         })
     }
 
-    /// The calls of the shared journal.
-    pub(crate) fn journal_calls(&self) -> Arc<SharedJournalClient> {
+    pub(crate) fn journal_client(&self) -> Arc<SharedJournalClient> {
         Arc::clone(&self.shared)
     }
 

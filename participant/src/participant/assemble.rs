@@ -316,8 +316,8 @@ fn shared_journal_client(
     let (name, clock) = (options.name.clone(), Arc::clone(&parts.clock));
     let (cluster, connector) = (options.cluster.clone(), Arc::clone(&parts.connector));
     let peers = Peers::new(cluster, identity.clone(), name, connector, Arc::clone(&clock));
-    let calls = SharedJournalClient::new(journal, peers, options, clock, identity.clone());
-    Ok(Some(Arc::new(calls)))
+    let client = SharedJournalClient::new(journal, peers, options, clock, identity.clone());
+    Ok(Some(Arc::new(client)))
 }
 
 fn check_certificate(options: &ParticipantOptions, credentials: &Credentials) -> Result<(), StartError> {

@@ -89,7 +89,7 @@ impl Participant {
                 credentials: inner.credentials.clone(),
                 identity: inner.identity.clone(),
                 options: Arc::clone(&inner.options),
-                shared: shared_branches.journal_calls(),
+                shared: shared_branches.journal_client(),
                 supervisor: Arc::clone(&inner.supervisor),
                 shared_branches: Arc::clone(shared_branches),
                 heartbeats: Arc::clone(heartbeats),

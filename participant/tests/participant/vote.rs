@@ -22,14 +22,14 @@ enum Kind {
 const KINDS: [Kind; 2] = [Kind::OneShot, Kind::Interactive];
 
 /// A participant, and transactions of one kind.
-struct Service {
+struct VotingService {
     world: World,
     participant: Participant,
     peer: Peer,
     kind: Kind,
 }
 
-impl Service {
+impl VotingService {
     async fn start(kind: Kind) -> Self {
         Self::start_in(World::new(), kind).await
     }
@@ -101,7 +101,7 @@ impl Service {
 async fn the_redo_of_the_vote_replaces_the_earlier_one() {
     const GROWN: &[u8] = b"vote grown and voted on";
     for kind in KINDS {
-        let service = Service::start(kind).await;
+        let service = VotingService::start(kind).await;
         let [committed, aborted, kept, undone] = [1, 2, 3, 4].map(transaction);
         for tx in [committed, aborted, kept, undone] {
             assert_eq!(service.vote(tx, "vote grown").await, Vote::Yes);
@@ -132,7 +132,7 @@ async fn the_redo_of_the_vote_replaces_the_earlier_one() {
 #[tokio::test]
 async fn a_branch_without_changes_votes_read_only_and_skips_phase_two() {
     for kind in KINDS {
-        let service = Service::start(kind).await;
+        let service = VotingService::start(kind).await;
         let tx = transaction(1);
         assert_eq!(service.vote(tx, "vote read").await, Vote::ReadOnly);
         assert_eq!(service.request_vote(tx, "vote read").await, Vote::ReadOnly);
@@ -152,7 +152,7 @@ async fn a_refusal_and_a_failure_of_the_vote_release_all_holds() {
         ("vote large 2000", "2000 bytes"),
     ];
     for kind in KINDS {
-        let service = Service::start(kind).await;
+        let service = VotingService::start(kind).await;
         for (n, (operation, expected)) in (1..).zip(refusals) {
             let tx = transaction(n);
             let vote = service.vote(tx, operation).await;
@@ -177,7 +177,7 @@ async fn a_refusal_and_a_failure_of_the_vote_release_all_holds() {
 async fn an_abort_waits_for_a_running_vote() {
     for kind in KINDS {
         for operation in ["vote grown", "vote no funds", "vote read", "vote panic"] {
-            let service = Service::start(kind).await;
+            let service = VotingService::start(kind).await;
             let (tx, recorder) = (transaction(1), &service.world.recorder);
             recorder.hold(Call::Vote);
             let aborting = async {
@@ -203,7 +203,7 @@ async fn an_abort_waits_for_a_running_vote() {
 #[tokio::test]
 async fn a_vote_that_ends_after_the_deadline_is_a_no() {
     for kind in KINDS {
-        let service = Service::start(kind).await;
+        let service = VotingService::start(kind).await;
         let (tx, recorder) = (transaction(1), &service.world.recorder);
         recorder.hold(Call::Vote);
         let passing = async {
@@ -227,7 +227,7 @@ fn a_crash_during_the_vote_leaves_no_promise() {
     for kind in KINDS {
         let (world, tx) = (World::new(), transaction(1));
         in_a_process(async {
-            let service = Service::start_in(world.clone(), kind).await;
+            let service = VotingService::start_in(world.clone(), kind).await;
             world.recorder.hold(Call::Vote);
             tokio::select! {
                 vote = service.vote(tx, "vote grown") => panic!("voted {vote} without the resource manager"),
@@ -236,7 +236,7 @@ fn a_crash_during_the_vote_leaves_no_promise() {
         });
         world.crash(0);
         in_a_process(async {
-            let service = Service::start_in(world.clone(), kind).await;
+            let service = VotingService::start_in(world.clone(), kind).await;
             assert!(world.recorder.holds().is_empty());
             let vote = service.peer.prepare_again(tx).await.unwrap().vote;
             assert!(matches!(vote, Vote::No { .. }), "{vote}");
@@ -246,7 +246,7 @@ fn a_crash_during_the_vote_leaves_no_promise() {
 
 #[tokio::test]
 async fn operations_share_one_vote_and_reads_need_none() {
-    let service = Service::start(Kind::Interactive).await;
+    let service = VotingService::start(Kind::Interactive).await;
     let (changing, reading) = (transaction(1), transaction(2));
     for (tx, operation) in [
         (changing, "read"),

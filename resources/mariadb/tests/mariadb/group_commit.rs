@@ -73,7 +73,7 @@ enum Outcome {
 }
 
 /// A service with group commit. It has one connection for decisions, so a later decision would inherit the settings of a batch.
-struct Shop {
+struct BatchingShop {
     world: World,
     manager: Reservations<BatchedScripts>,
     redo: Bytes,
@@ -88,7 +88,7 @@ fn confirming(statements: &[&str]) -> Bytes {
     .bytes()
 }
 
-impl Shop {
+impl BatchingShop {
     /// Makes a promise for each of these confirms, numbered from 0.
     async fn start(world: World, shares_journal: bool, confirms: &[&[&str]]) -> Self {
         let mut options = world.options();
@@ -164,7 +164,7 @@ async fn concurrent_confirms_share_an_sql_transaction_and_take_effect_once() {
         &[SELL],
         &[SELL],
     ];
-    for shop in Shop::start_both("batch", &confirms).await {
+    for shop in BatchingShop::start_both("batch", &confirms).await {
         assert_eq!(shop.commit_together([0, 1]).await, [Committed; 2]);
         assert_eq!(shop.commit(2).await, Committed);
         assert_eq!(shop.sold().await, (2, 1));
@@ -197,7 +197,8 @@ async fn a_failure_in_a_batch_affects_only_its_own_transaction() {
             Committed,
         ),
     ] {
-        for shop in Shop::start_both(name, &[&[SELL], &[statement], &[SELL], &[SELL], &[SELL]]).await {
+        for shop in BatchingShop::start_both(name, &[&[SELL], &[statement], &[SELL], &[SELL], &[SELL]]).await
+        {
             assert_eq!(shop.commit_together(0..3).await, [Committed, outcome, Committed]);
             assert_eq!(shop.sold().await, (0, 2), "{name}");
             // The retry does not fail the next batch.
@@ -220,7 +221,7 @@ async fn a_lock_conflict_fails_the_batch_but_no_commit() {
         World::new("batch_lock").await,
         World::at(&rolling_back.url(""), "batch_lock").await,
     ] {
-        let shop = Shop::start(world, false, &[&[SELL], &[&conflict, SELL]]).await;
+        let shop = BatchingShop::start(world, false, &[&[SELL], &[&conflict, SELL]]).await;
         let mut other = shop.world.connect().await;
         other.query_drop(format!("begin; {lock}")).await.unwrap();
         assert_eq!(shop.commit_together([0, 1]).await, [Committed; 2]);
@@ -240,7 +241,7 @@ async fn no_statement_ignores_a_lock_conflict() {
     ];
     for (number, statement) in statements.into_iter().enumerate() {
         let conflict = format!("if not @@lock_wait_timeout then {statement}; end if");
-        let shop = Shop::start(
+        let shop = BatchingShop::start(
             World::new(&format!("batch_ignore_{number}")).await,
             false,
             &[&[SELL], &[&conflict]],
@@ -260,7 +261,7 @@ async fn no_statement_ignores_a_lock_conflict() {
 
 #[tokio::test]
 async fn a_batch_skips_a_reservation_that_another_process_has_locked() {
-    let shop = Shop::start(World::new("batch_skip").await, true, &[&[SELL], &[SELL]]).await;
+    let shop = BatchingShop::start(World::new("batch_skip").await, true, &[&[SELL], &[SELL]]).await;
     let mut other = shop.world.connect().await;
     let lock = format!(
         "begin; select 1 from unanimo_promises where transaction = '{}' for update",
@@ -287,7 +288,7 @@ async fn batching_pauses_only_after_consecutive_failures() {
         (FAIL, 4),
         (SELL, 4),
     ];
-    let shop = Shop::start(World::new("batch_backoff").await, false, &[&[SELL]]).await;
+    let shop = BatchingShop::start(World::new("batch_backoff").await, false, &[&[SELL]]).await;
     for (first, (statement, batched)) in (1..).step_by(2).zip(batches) {
         for number in [first, first + 1] {
             yes(&shop.manager, number, confirming(&[statement])).await;
@@ -300,7 +301,7 @@ async fn batching_pauses_only_after_consecutive_failures() {
 #[tokio::test]
 async fn a_confirm_that_commits_sets_its_batch_aside_and_ends_batching() {
     for (name, last) in [("batch_ended", "do 0"), ("batch_ended_failed", FAIL)] {
-        for shop in Shop::start_both(name, &[&[SELL], &["commit"], &[last], &[SELL], &[SELL]]).await {
+        for shop in BatchingShop::start_both(name, &[&[SELL], &["commit"], &[last], &[SELL], &[SELL]]).await {
             assert_eq!(shop.commit_together(0..3).await, [SetAside; 3]);
             assert_eq!(shop.commit_together(3..5).await, [Committed; 2]);
             let shop = shop.restart().await;
@@ -313,7 +314,7 @@ async fn a_confirm_that_commits_sets_its_batch_aside_and_ends_batching() {
 /// The rollback removes the intents.
 #[tokio::test]
 async fn a_commit_after_a_rollback_sets_its_batch_aside() {
-    for shop in Shop::start_both("batch_rolled_back", &[&["rollback"], &[SELL], &["commit"]]).await {
+    for shop in BatchingShop::start_both("batch_rolled_back", &[&["rollback"], &[SELL], &["commit"]]).await {
         assert_eq!(shop.commit_together(0..3).await, [SetAside; 3]);
         assert_eq!(shop.sold().await, (1, 0));
     }
@@ -323,7 +324,7 @@ async fn a_commit_after_a_rollback_sets_its_batch_aside() {
 async fn a_batch_that_waits_behind_a_stray_commit_does_not_run() {
     let mut confirms: [&[&str]; 18] = [&[SELL]; 18];
     confirms[0] = &["commit"];
-    let shop = Shop::start(World::new("batch_behind").await, false, &confirms).await;
+    let shop = BatchingShop::start(World::new("batch_behind").await, false, &confirms).await;
     assert_eq!(
         shop.commit_together(0..18).await[15..],
         [SetAside, Committed, Committed]
@@ -335,7 +336,7 @@ async fn a_batch_that_waits_behind_a_stray_commit_does_not_run() {
 pub(crate) async fn assert_batches_commit(server: &str) {
     for shares_journal in [false, true] {
         let world = World::at(server, &format!("batches_{shares_journal}")).await;
-        let shop = Shop::start(world, shares_journal, &[&[SELL], &[SELL]]).await;
+        let shop = BatchingShop::start(world, shares_journal, &[&[SELL], &[SELL]]).await;
         assert_eq!(shop.commit_together(0..2).await, [Committed; 2]);
         assert_eq!(shop.sold().await, (2, 0));
     }
@@ -344,7 +345,7 @@ pub(crate) async fn assert_batches_commit(server: &str) {
 #[tokio::test]
 async fn a_cancelled_statement_does_not_hide_the_error_of_a_later_confirm() {
     let cancel = format!("{CANCEL_THEN}do 0");
-    let shop = Shop::start(
+    let shop = BatchingShop::start(
         World::new("batch_lag").await,
         false,
         &[&[&cancel], &[NOTIFY, FAIL], &[SELL], &[SELL]],
@@ -366,7 +367,7 @@ async fn a_cancelled_statement_does_not_hide_the_error_of_a_later_confirm() {
 #[tokio::test]
 async fn an_unread_error_does_not_replace_a_statement_of_the_next_confirm() {
     let unread = format!("{READ_PART_OF}begin not atomic select 1; {FAIL}; end");
-    let shop = Shop::start(World::new("batch_unread").await, false, &[&[&unread]]).await;
+    let shop = BatchingShop::start(World::new("batch_unread").await, false, &[&[&unread]]).await;
     let tolerant = Script {
         confirm: vec![SELL.to_owned()],
         ignores_errors: true,
@@ -380,7 +381,7 @@ async fn an_unread_error_does_not_replace_a_statement_of_the_next_confirm() {
 #[tokio::test]
 async fn an_abandoned_confirm_is_killed_alone_and_in_a_batch() {
     let blocked = "set statement innodb_lock_wait_timeout = 600 for update stock set free = 0";
-    let shop = Shop::start(
+    let shop = BatchingShop::start(
         World::new("abandoned_confirm").await,
         false,
         &[&[blocked], &[blocked], &[blocked]],
@@ -408,7 +409,7 @@ async fn an_abandoned_confirm_is_killed_alone_and_in_a_batch() {
 #[tokio::test]
 async fn a_batch_that_loses_its_connection_is_confirmed_individually() {
     let kill = "if not @@lock_wait_timeout then kill connection_id(); end if";
-    for shop in Shop::start_both("batch_killed", &[&[SELL, kill], &[SELL]]).await {
+    for shop in BatchingShop::start_both("batch_killed", &[&[SELL, kill], &[SELL]]).await {
         assert_eq!(join(shop.commit(0), shop.commit(1)).await, (Committed, Committed));
         assert_eq!(shop.sold().await, (0, 2));
     }
@@ -416,7 +417,7 @@ async fn a_batch_that_loses_its_connection_is_confirmed_individually() {
 
 #[tokio::test]
 async fn a_slow_batch_commits_without_its_remaining_confirms() {
-    for shop in Shop::start_both("batch_slow", &[&[SELL], &[SLOW], &[SELL]]).await {
+    for shop in BatchingShop::start_both("batch_slow", &[&[SELL], &[SLOW], &[SELL]]).await {
         assert_eq!(shop.commit_together(0..3).await, [Committed; 3]);
         assert_eq!(shop.sold().await, (1, 1));
     }
@@ -429,7 +430,7 @@ async fn a_batch_scans_no_other_reservations() {
     let mut confirms = [&[SELL]; 40];
     let recording = [record_scans];
     confirms[2] = &recording;
-    for shop in Shop::start_both("batch_keys", &confirms.map(|one| &one[..])).await {
+    for shop in BatchingShop::start_both("batch_keys", &confirms.map(|one| &one[..])).await {
         shop.world.run("delete from stock").await;
         shop.commit_together([0, 39]).await;
         shop.commit(2).await;
@@ -442,7 +443,7 @@ async fn a_batch_scans_no_other_reservations() {
 #[tokio::test]
 async fn a_refused_reserve_or_hold_ends_the_linger_and_is_retried() {
     let deliver = "update stock set free = free + 1 where item = 'lamp'";
-    let shop = Shop::start(
+    let shop = BatchingShop::start(
         World::new("batch_refusal").await,
         false,
         &[&[deliver], &[deliver]],
@@ -467,7 +468,7 @@ async fn a_refused_reserve_or_hold_ends_the_linger_and_is_retried() {
 async fn batches_are_counted_by_result() {
     let recorder = DebuggingRecorder::new();
     let _recording = metrics::set_default_local_recorder(&recorder);
-    let shop = Shop::start(
+    let shop = BatchingShop::start(
         World::new("batch_metric").await,
         false,
         &[&[SELL], &[SELL], &[SELL], &[FAIL]],
