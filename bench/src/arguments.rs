@@ -58,6 +58,9 @@ pub(crate) struct Arguments {
     #[arg(long, value_name = "COUNT", default_value_t = 2, requires = "single")]
     #[arg(value_parser = clap::value_parser!(u16).range(2..=i64::from(MAX_MEMBERS)))]
     members: u16,
+    /// With --only or --against: debit the same account in every payment, to measure lock contention.
+    #[arg(long, requires = "single")]
+    hot: bool,
     /// With --only or --against: coordinator nodes: 1, 3 or 5.
     #[arg(long, value_name = "COUNT", default_value_t = 3, requires = "single", value_parser = cluster_size)]
     nodes: u16,
@@ -137,6 +140,7 @@ impl Arguments {
                 nodes: self.nodes,
                 members: self.members,
             },
+            hot: self.hot,
             duration: Duration::from_secs(self.seconds),
         })
     }

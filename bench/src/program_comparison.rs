@@ -167,6 +167,7 @@ impl Comparison {
             mode,
             in_flight,
             size,
+            hot,
             duration,
         } = self.one;
         let mut command = Command::new(program);
@@ -176,6 +177,7 @@ impl Comparison {
         }
         let output = command
             .args(self.adapter.arguments())
+            .args(hot.then_some("--hot"))
             .args(["--json", "--only", mode.name()])
             .args(["--in-flight", &in_flight.to_string()])
             .args(["--members", &size.members.to_string()])
@@ -279,6 +281,7 @@ mod tests {
                 mode: PaymentMode::Unanimo,
                 in_flight: 16,
                 size: Size::USUAL,
+                hot: false,
                 duration: Duration::from_secs(1),
             },
             pairs: 3,

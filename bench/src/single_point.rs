@@ -17,6 +17,8 @@ pub struct SinglePoint {
     pub in_flight: usize,
     /// Number of banks and of coordinators.
     pub size: Size,
+    /// Whether every payment debits the same account at the first bank.
+    pub hot: bool,
     /// Duration of the measurement.
     pub duration: Duration,
 }
@@ -32,7 +34,7 @@ pub struct PointReport {
 
 /// Measures one point in a single slice.
 pub async fn measure(settings: &ClusterSettings, one: SinglePoint) -> Result<PointReport, TestbedError> {
-    with_testbed(settings, one.size, false, async |testbed| {
+    with_testbed(settings, one.size, one.hot, async |testbed| {
         let slice = testbed
             .slice(one.mode, Pace::InFlight(one.in_flight), one.duration)
             .await?;
