@@ -313,6 +313,16 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_build_that_does_not_know_the_hot_flag_is_reported() {
+        let folder = tempfile::tempdir().unwrap();
+        let older = build(folder.path(), "older", &figures(1.0, 1.0, 1.0));
+        let mut comparison = comparison(folder.path(), older.clone(), older);
+        comparison.one.hot = true;
+        let error = comparison.run(|_| ()).await.unwrap_err().to_string();
+        assert!(error.contains("unexpected argument in '--hot --json"), "{error}");
+    }
+
+    #[tokio::test]
     async fn an_unusable_data_folder_is_named() {
         let folder = tempfile::tempdir().unwrap();
         let missing = folder.path().join("missing");
