@@ -15,6 +15,7 @@
 //! * [`participant`] has the participant-wide policies, which span branches.
 //! * [`access`] has the roles of callers, and the policy that defines which role may make which call.
 //! * [`Record`] is a record of a participant's journal; [`participant::Recovery`] rebuilds branches from records.
+//! * [`BatchBackoff`] suspends batching on contended rows, for coordinators and database adapters.
 //!
 //! The rules R1-R14 that comments cite are explained in `docs/protocol.md`. The protocol is two-phase commit
 //! with presumed abort (Mohan, Lindsay and Obermarck, *Transaction Management in the R\* Distributed Database
@@ -24,6 +25,7 @@
 //! Out of scope: the drivers implement timers and retries, and the resource managers isolate transactions from each other.
 
 pub mod access;
+mod batch_backoff;
 mod branch;
 mod call_end;
 pub mod coordinator;
@@ -41,6 +43,7 @@ mod transaction;
 mod values;
 mod vote;
 
+pub use batch_backoff::BatchBackoff;
 pub use branch::{
     Branch, BranchEffect, BranchEffects, BranchInput, Finish, JoinAnswer, JoinRequest, Phase as BranchPhase,
     PrepareRequest, Resolution, SharedPromise, Work,

@@ -1,11 +1,10 @@
 //! `unanimo resolve`: after this cluster has replaced a lost one, an operator decides transactions that the lost cluster may have decided.
 
-use std::time::Duration;
-
 use thiserror::Error;
 use unanimo_core::coordinator::{self, ResolveStep, may_have_lost};
 use unanimo_core::{AbortReason, Decision, TransactionId};
 
+use crate::driver::state::linger::Linger;
 use crate::driver::{Driver, DriverError};
 
 /// Why a transaction was not resolved.
@@ -57,7 +56,7 @@ impl Driver {
             ResolveStep::SeveralRequests => return Err(ResolveError::SeveralRequests(transaction)),
             ResolveStep::Decide(proposal) => proposal,
         };
-        let outcome = shared.table.record_decision(proposal, Duration::ZERO).await?;
+        let outcome = shared.table.record_decision(proposal, Linger::Never).await?;
         Ok(shared.deliver_without_votes(transaction, outcome, term)?)
     }
 }

@@ -5,6 +5,7 @@ mod cluster_time;
 pub(super) mod in_doubt;
 pub(super) mod inbox;
 mod leader;
+pub(super) mod linger;
 mod lost_transactions;
 pub(super) mod peer_nodes;
 mod proposer;
@@ -14,7 +15,6 @@ pub(super) mod table;
 mod tasks;
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures::{FutureExt as _, future};
 use unanimo_core::coordinator::{Freshness, may_have_lost};
@@ -31,6 +31,7 @@ use crate::node::IdSource;
 use crate::raft::Replica;
 use cluster_time::ClusterTime;
 use leader::LeaderState;
+use linger::Linger;
 use lost_transactions::LostTransactions;
 use peer_nodes::PeerNodes;
 use recent_decisions::RecentDecisions;
@@ -103,7 +104,7 @@ impl DriverState {
         &self,
         proposal: Proposal,
         reports: &PromiseReports,
-        linger: Duration,
+        linger: Linger,
     ) -> impl Future<Output = Result<ProposalOutcome, DriverError>> + Send + use<> {
         match self.lost.check_decision(self, &proposal, reports) {
             Ok(()) => self.table.record_decision(proposal, linger).left_future(),

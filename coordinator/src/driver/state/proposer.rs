@@ -12,9 +12,11 @@ use futures::FutureExt as _;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::time::{Instant, sleep_until};
+use unanimo_core::BatchBackoff;
 use unanimo_core::table::{Command, CommandResult};
 use unanimo_proto::exchange::yield_to_ready_tasks;
 
+use super::linger::Linger;
 use super::tasks::DriverTasks;
 use crate::raft::{ProposeError, Replica};
 
@@ -42,14 +44,13 @@ struct QueuedCommand {
     command: Command,
     /// The callers that wait for this command, or for a command that was merged into it.
     waiting: Vec<ReplyTo>,
-    /// How long the command may wait to be batched.
-    linger: Duration,
+    linger: Linger,
 }
 
 impl QueuedCommand {
     fn new(
         command: Command,
-        linger: Duration,
+        linger: Linger,
     ) -> (Self, oneshot::Receiver<Result<CommandResult, ProposeError>>) {
         let (reply_to, answer) = oneshot::channel();
         let waiting = vec![reply_to];
@@ -76,13 +77,13 @@ impl Proposer {
         &self,
         command: Command,
     ) -> impl Future<Output = Result<CommandResult, ProposeError>> + Send + use<> {
-        self.enqueue(command, Duration::ZERO)
+        self.enqueue(command, Linger::Never)
     }
 
     /// Like [`propose`](Self::propose), for a command that may linger to be batched.
     pub(super) fn propose_within(
         &self,
-        linger: Duration,
+        linger: Linger,
         command: Command,
     ) -> impl Future<Output = Result<CommandResult, ProposeError>> + Send + use<> {
         self.enqueue(command, linger)
@@ -91,7 +92,8 @@ impl Proposer {
     /// Proposes a command that may linger, and returns when it is applied or lost.
     pub(super) fn propose_lazily(&self, command: Command) -> impl Future<Output = ()> + Send + use<> {
         // If the process stops, the command is lost, and the next leader redelivers the decision.
-        self.enqueue(command, ACKNOWLEDGEMENT_LINGER).map(drop)
+        self.enqueue(command, Linger::Lazy(ACKNOWLEDGEMENT_LINGER))
+            .map(drop)
     }
 
     /// Queues the command before returning, unless the queue is full, so that the returned future does not hold the command and stays
@@ -99,7 +101,7 @@ impl Proposer {
     fn enqueue(
         &self,
         command: Command,
-        linger: Duration,
+        linger: Linger,
     ) -> impl Future<Output = Result<CommandResult, ProposeError>> + Send + use<> {
         let (pending, answer) = QueuedCommand::new(command, linger);
         let blocked = match self.queue.try_send(pending) {
@@ -122,7 +124,8 @@ impl Proposer {
 async fn run_batcher(replica: Replica, mut pending: mpsc::Receiver<QueuedCommand>) {
     let slots = Arc::new(Semaphore::new(ENTRIES_IN_FLIGHT));
     let mut entry: Vec<QueuedCommand> = Vec::with_capacity(COMMANDS_PER_ENTRY);
-    while collect(&mut pending, &mut entry).await {
+    let mut backoff = BatchBackoff::default();
+    while collect(&mut pending, &mut entry, &mut backoff).await {
         if entry.len() < COMMANDS_PER_ENTRY {
             // Votes arrive in batches, so other ready tasks may have commands for this entry.
             yield_to_ready_tasks().await;
@@ -163,16 +166,20 @@ fn add(entry: &mut Vec<QueuedCommand>, next: QueuedCommand) {
 }
 
 /// Collects commands until the earliest linger expires, or the batch is large enough. False once the queue is closed and no command is
-/// left.
-async fn collect(pending: &mut mpsc::Receiver<QueuedCommand>, entry: &mut Vec<QueuedCommand>) -> bool {
-    let (mut is_lingering, mut batch_size) = (false, 0);
+/// left. Decisions do not linger during a `backoff`.
+async fn collect(
+    pending: &mut mpsc::Receiver<QueuedCommand>,
+    entry: &mut Vec<QueuedCommand>,
+    backoff: &mut BatchBackoff,
+) -> bool {
+    let (mut is_lingering, mut has_lingering_decision, mut batch_size) = (false, false, 0);
     // One timer serves the whole batch, because registering a timer may cost a system call.
     let mut due = pin!(sleep_until(Instant::now()));
     loop {
         // Both arms are cancel safe: a cancelled `recv` takes no command.
         let next = tokio::select! {
             next = pending.recv() => next,
-            () = &mut due, if is_lingering => return true,
+            () = &mut due, if is_lingering => break,
         };
         let Some(next) = next else {
             return !entry.is_empty();
@@ -180,15 +187,29 @@ async fn collect(pending: &mut mpsc::Receiver<QueuedCommand>, entry: &mut Vec<Qu
         let linger = next.linger;
         batch_size += usize::from(!matches!(next.command, Command::Acknowledge { .. }));
         add(entry, next);
-        if linger.is_zero() || batch_size == TARGET_BATCH_COMMANDS || entry.len() == COMMANDS_PER_ENTRY {
-            return true;
+        let timeout = match linger {
+            Linger::Lazy(timeout) => timeout,
+            Linger::Decision(timeout) if backoff.admit() => {
+                has_lingering_decision = true;
+                timeout
+            }
+            Linger::Decision(_) | Linger::Never => break,
+        };
+        if batch_size == TARGET_BATCH_COMMANDS || entry.len() == COMMANDS_PER_ENTRY {
+            break;
         }
-        let until = Instant::now() + linger;
+        let until = Instant::now() + timeout;
         if !is_lingering || until < due.deadline() {
             due.as_mut().reset(until);
             is_lingering = true;
         }
     }
+    match (has_lingering_decision, batch_size) {
+        (false, _) => {}
+        (true, 1) => backoff.record_failure(),
+        (true, _) => backoff.record_success(),
+    }
+    true
 }
 
 /// Proposes a batch. Splits a batch that is too large for an entry, so that only a single oversized command is refused.
@@ -252,7 +273,7 @@ mod tests {
         let mut entry = Vec::new();
         let mut answers = Vec::new();
         for (number, member) in [(1, "a"), (2, "b"), (3, "a"), (4, "a"), (5, "b")] {
-            let (pending, answer) = QueuedCommand::new(acknowledge(number, member), Duration::ZERO);
+            let (pending, answer) = QueuedCommand::new(acknowledge(number, member), Linger::Never);
             add(&mut entry, pending);
             answers.push(answer);
         }
@@ -279,11 +300,55 @@ mod tests {
                 transactions: Vec::new(),
             });
             for command in acknowledgements.chain(others) {
-                assert!(queue.try_send(QueuedCommand::new(command, linger).0).is_ok());
+                assert!(
+                    queue
+                        .try_send(QueuedCommand::new(command, Linger::Lazy(linger)).0)
+                        .is_ok()
+                );
             }
             let (begun, mut entry) = (Instant::now(), Vec::new());
-            assert!(collect(&mut pending, &mut entry).await);
+            assert!(collect(&mut pending, &mut entry, &mut BatchBackoff::default()).await);
             assert_eq!((entry.len(), begun.elapsed()), (20 + commands, waited));
+        }
+    }
+
+    /// Queues `count` commands, and returns whether their batch has lingered.
+    async fn lingers(count: usize, linger: Linger, backoff: &mut BatchBackoff) -> bool {
+        let (queue, mut pending) = mpsc::channel(QUEUE);
+        for _ in 0..count {
+            let transactions = Vec::new();
+            let (command, _) = QueuedCommand::new(Command::Forget { transactions }, linger);
+            assert!(queue.try_send(command).is_ok());
+        }
+        let begun = Instant::now();
+        assert!(collect(&mut pending, &mut Vec::new(), backoff).await);
+        !begun.elapsed().is_zero()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn decisions_back_off_while_they_linger_alone() {
+        let (timeout, backoff) = (Duration::from_millis(5), &mut BatchBackoff::default());
+        let (decision, lazy) = (Linger::Decision(timeout), Linger::Lazy(timeout));
+        let mut lingered = Vec::new();
+        for number in 0..100 {
+            // Lazy commands are not affected by the backoff, and do not affect it.
+            assert!(lingers(1, lazy, backoff).await && lingers(2, lazy, backoff).await);
+            if lingers(1, decision, backoff).await {
+                lingered.push(number);
+            }
+        }
+        assert_eq!(lingered, [0, 1, 18, 83]);
+
+        // The rest of a backoff of 256 entries.
+        for _ in 0..240 {
+            assert!(!lingers(2, decision, backoff).await);
+        }
+        for _ in 0..10 {
+            assert!(lingers(2, decision, backoff).await);
+        }
+        // These batches have reset the backoff, so that it tolerates one lone decision.
+        for expected in [true, true, false] {
+            assert_eq!(lingers(1, decision, backoff).await, expected);
         }
     }
 
@@ -330,7 +395,7 @@ mod tests {
         let (entry, mut answers): (Vec<_>, Vec<_>) = (0..11)
             .map(|number| {
                 let command = acknowledge(number, if number == 5 { "large" } else { "small" });
-                QueuedCommand::new(command, Duration::ZERO)
+                QueuedCommand::new(command, Linger::Never)
             })
             .unzip();
         propose(entry, propose_entry).await;

@@ -1,12 +1,12 @@
 //! Access to the replicated table: reads from this node's replica, and proposals, which are batched into Raft entries.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures::{FutureExt as _, TryFutureExt as _};
 use unanimo_core::table::{Command, CommandResult, DecisionRecord, Horizon, Proposal, RegistryEntry};
 use unanimo_core::{Members, ParticipantId, TransactionId};
 
+use super::linger::Linger;
 use super::proposer::Proposer;
 use super::tasks::DriverTasks;
 use crate::driver::DriverError;
@@ -77,7 +77,7 @@ impl ReplicatedTable {
     pub(in crate::driver) fn record_decision(
         &self,
         proposal: Proposal,
-        linger: Duration,
+        linger: Linger,
     ) -> impl Future<Output = Result<ProposalOutcome, DriverError>> + Send + use<> {
         let (ours, decided_at) = (proposal.decision.clone(), proposal.decided_at);
         let proposed = self.proposer.propose_within(linger, Command::Decide(proposal));

@@ -1,7 +1,7 @@
 //! The task of one transaction: executes the effects of its state machine, in order.
 
 use std::collections::VecDeque;
-use std::ops::{ControlFlow, Range, RangeInclusive};
+use std::ops::ControlFlow;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,20 +24,13 @@ use crate::driver::participant_calls::{CallOutcome, FanOut, MemberCall, Messages
 use crate::driver::state::DriverState;
 use crate::driver::state::active_transactions::{ActiveTransaction, TransactionResult};
 use crate::driver::state::inbox::{Inbox, TaskRequest, TransactionProgress};
+use crate::driver::state::linger::Linger;
 use crate::driver::state::table::ProposalOutcome;
 use crate::driver::transaction_usage::InFlightSlot;
 use crate::metrics::{self, Alarm, IgnoredReply, Reply};
 
 /// A vote is overdue after this time. The transaction's in-flight slot is then available to transactions of other members.
 const VOTE_OVERDUE: Duration = Duration::from_secs(2);
-
-/// Divisor of the linger: a decision lingers for the duration of its voting phase divided by this.
-const LINGER_DIVISOR: u32 = 8;
-/// Decisions linger only with this many transactions in flight. With fewer, another decision would seldom arrive in time; with more,
-/// entries are large anyway.
-const LINGER_IN_FLIGHT: Range<usize> = LINGER_DIVISOR as usize..128;
-/// Bounds of the linger. The minimum is the resolution of timers.
-const LINGER: RangeInclusive<Duration> = Duration::from_millis(1)..=Duration::from_millis(5);
 
 /// An input of a transaction's task.
 enum TaskEvent {
@@ -382,7 +375,7 @@ impl TransactionTask {
         }
         let (shared, tx) = (&self.shared, self.transaction.id());
         let reports = self.transaction.reports();
-        let linger = linger(
+        let linger = Linger::of_decision(
             self.active.started.elapsed(),
             shared.usage.in_flight(),
             shared.usage.voting(),
@@ -433,44 +426,11 @@ fn proposal_event(tx: TransactionId, outcome: Result<ProposalOutcome, DriverErro
     }
 }
 
-/// How long a decision lingers to share an entry of Raft's log. It does not linger if no other transaction is voting: no further decision
-/// can arrive, so this one flushes the batch.
-fn linger(votes_took: Duration, in_flight: usize, voting: usize) -> Duration {
-    let linger = votes_took / LINGER_DIVISOR;
-    match LINGER_IN_FLIGHT.contains(&in_flight) && voting > 0 && linger >= *LINGER.start() {
-        true => linger.min(*LINGER.end()),
-        false => Duration::ZERO,
-    }
-}
-
 impl Drop for TransactionTask {
     fn drop(&mut self) {
         // This also runs after a panic, so that no initiator waits indefinitely and the id can be run again.
         self.release_slot();
         self.shared.leader.running().remove(self.transaction.id());
         self.answer(TransactionResult::Lost);
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_decision_lingers_only_if_batching_is_likely() {
-        let ms = Duration::from_millis;
-        for (votes_took, in_flight, voting, expected) in [
-            (ms(12), 1, 1, ms(0)),
-            (ms(12), 7, 7, ms(0)),
-            (ms(7), 100, 100, ms(0)),
-            (ms(16), 127, 127, ms(2)),
-            (ms(16), 128, 128, ms(0)),
-            (ms(12), 8, 1, Duration::from_micros(1500)),
-            (ms(12), 8, 0, ms(0)),
-            (ms(5000), 8, 7, ms(5)),
-        ] {
-            let lingers = linger(votes_took, in_flight, voting);
-            assert_eq!(lingers, expected, "{votes_took:?}, {in_flight}, {voting}");
-        }
     }
 }

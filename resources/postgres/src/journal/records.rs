@@ -1,4 +1,7 @@
 //! Group commit of the records of promises. Several records share a transaction, because each transaction locks the participant's row.
+//!
+//! A batch lingers for the records of running branches. On a hot row these branches wait for the locks of the batch itself, so lingering
+//! backs off while batches stay small.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -10,7 +13,7 @@ use tokio_postgres::error::SqlState;
 use tokio_postgres::types::{ToSql, Type};
 use unanimo_core::participant::Watermark;
 use unanimo_core::table::Witness;
-use unanimo_core::{BUSY, Generation, Position};
+use unanimo_core::{BUSY, BatchBackoff, Generation, Position};
 use unanimo_participant::shared_journal::CLOSED;
 use unanimo_participant::{Bytes, ResourceError, TransactionId};
 
@@ -33,9 +36,13 @@ const MAX_LINGER: Duration = Duration::from_millis(8);
 /// `commit_siblings`). With fewer, the wait would cost more than the batch saves.
 pub(crate) const LINGER_MIN_SIBLINGS: usize = 5;
 
+/// A linger that ends with fewer records counts as a failure for the backoff.
+const MIN_USEFUL_BATCH: usize = 4;
+
 #[derive(Default)]
 pub(super) struct Records {
     queue: Mutex<Vec<QueuedRecord>>,
+    backoff: Mutex<BatchBackoff>,
     /// Ends the linger of the next batch.
     complete: Notify,
     /// Held by the call that writes the next batch.
@@ -47,8 +54,9 @@ struct QueuedRecord {
     record: Bytes,
     written: oneshot::Sender<(RecordResult, VoteBatch)>,
     since: Instant,
-    /// The number of other branches that had no record when this one was queued.
-    others: usize,
+    /// The number of further records to linger for: one for each branch that had no record when this one was queued. None if this
+    /// record does not linger.
+    awaited: Option<usize>,
 }
 
 /// The result of writing a record.
@@ -81,7 +89,7 @@ impl Records {
             record,
             written,
             since: Instant::now(),
-            others,
+            awaited: self.awaited(others),
         });
         // The call that has the lock writes batches until its own record is written. It must not release the lock before that, because it
         // would then have to queue for the lock again behind all waiting calls.
@@ -100,13 +108,13 @@ impl Records {
                 // A timeout does not end the loop, because a record may have extended the linger.
                 let _ = timeout_at(until, self.complete.notified()).await;
             }
-            let batch: Vec<QueuedRecord> = {
-                let mut queue = self.queue();
-                let count = queue.len().min(MAX_BATCH);
-                queue.drain(..count).collect()
-            };
-            write(server, generation, batch).await;
+            write(server, generation, self.take_batch()).await;
         }
+    }
+
+    /// The number of further records that a new record lingers for. None with too few `others`, and during a backoff.
+    fn awaited(&self, others: usize) -> Option<usize> {
+        (others >= LINGER_MIN_SIBLINGS && self.backoff().admit()).then_some(others)
     }
 
     fn push(&self, queued: QueuedRecord) {
@@ -116,13 +124,29 @@ impl Records {
         }
     }
 
-    /// The end of the next batch's linger. None if the batch need not wait: its oldest record had too few other branches to wait for
-    /// (`others`), or at least `others` more records have been queued since.
+    /// The end of the next batch's linger. None if its oldest record does not linger, or the records that it awaits have been queued.
     fn lingers_until(&self) -> Option<Instant> {
         let queue = self.queue();
         let (oldest, newest) = (queue.first()?, queue.last()?);
-        let waits = oldest.others >= LINGER_MIN_SIBLINGS && queue.len() <= oldest.others;
+        let waits = queue.len() <= oldest.awaited?;
         waits.then(|| (newest.since + LINGER).min(oldest.since + MAX_LINGER))
+    }
+
+    /// Dequeues the next batch, and records the success or failure of its linger.
+    fn take_batch(&self) -> Vec<QueuedRecord> {
+        let mut queue = self.queue();
+        let count = queue.len().min(MAX_BATCH);
+        if queue.first().is_some_and(|oldest| oldest.awaited.is_some()) {
+            match count >= MIN_USEFUL_BATCH {
+                true => self.backoff().record_success(),
+                false => self.backoff().record_failure(),
+            }
+        }
+        queue.drain(..count).collect()
+    }
+
+    fn backoff(&self) -> MutexGuard<'_, BatchBackoff> {
+        self.backoff.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn queue(&self) -> MutexGuard<'_, Vec<QueuedRecord>> {
@@ -238,15 +262,14 @@ mod tests {
 
     #[test]
     fn each_record_extends_the_linger_up_to_its_limit() {
-        let since = Instant::now();
+        let (since, records) = (Instant::now(), Records::default());
         let queued = |number: usize, others| QueuedRecord {
             transaction: TransactionId::new(Timestamp::from_unix_ms(1), number as u128),
             record: Bytes::new(),
             written: oneshot::channel().0,
             since: since + LINGER * number as u32,
-            others,
+            awaited: records.awaited(others),
         };
-        let records = Records::default();
         for (number, end_ms) in [Some(2), Some(4), Some(6), Some(8), Some(8), None]
             .into_iter()
             .enumerate()
@@ -261,5 +284,39 @@ mod tests {
         let few = Records::default();
         few.push(queued(0, LINGER_MIN_SIBLINGS - 1));
         assert_eq!(few.lingers_until(), None);
+    }
+
+    /// Queues and dequeues `count` records that each find `others` running branches. Returns whether their batch would have lingered.
+    fn lingers(records: &Records, count: usize, others: usize) -> bool {
+        for _ in 0..count {
+            records.push(QueuedRecord {
+                transaction: TransactionId::new(Timestamp::from_unix_ms(1), 1),
+                record: Bytes::new(),
+                written: oneshot::channel().0,
+                since: Instant::now(),
+                awaited: records.awaited(others),
+            });
+        }
+        let lingers = records.lingers_until().is_some();
+        assert_eq!(records.take_batch().len(), count);
+        lingers
+    }
+
+    #[test]
+    fn records_stop_lingering_while_their_batches_stay_small() {
+        let records = Records::default();
+        let lingered = (0..100).filter(|_| {
+            // A record with too few siblings does not affect the backoff.
+            assert!(!lingers(&records, 1, LINGER_MIN_SIBLINGS - 1));
+            lingers(&records, 1, 15)
+        });
+        assert_eq!(lingered.collect::<Vec<_>>(), [0, 1, 18, 83]);
+
+        let sufficient = || lingers(&records, MIN_USEFUL_BATCH, 15);
+        assert!((0..100).any(|_| sufficient()));
+        assert!((0..10).all(|_| sufficient()));
+        // Sufficient batches have reset the backoff, so that it tolerates one small batch.
+        let small = [(); 3].map(|()| lingers(&records, MIN_USEFUL_BATCH - 1, 15));
+        assert_eq!(small, [true, true, false]);
     }
 }
