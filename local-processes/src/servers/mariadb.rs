@@ -9,6 +9,7 @@ use std::process::{Command, Stdio};
 use nix::unistd::Uid;
 
 use super::server::{Product, Server, find_program, system};
+use super::template;
 use crate::ServerError;
 
 /// The path prefixes of [`SYSTEM_TABLES`] in an installation: the first for MariaDB 11 and later, the second for older versions.
@@ -58,7 +59,11 @@ impl MariaDbServer {
         })?;
         let mut server = Self::in_new_folder(folder, MariaDb(program))?;
         server.set(settings);
-        server.create_system_tables()?;
+        let created = fs::create_dir(server.temporary());
+        system("create the folder for temporary tables", created)?;
+        template::create_or_copy(&server.product.0, &server.data(), || {
+            server.create_system_tables()
+        })?;
         server.restart()?;
         Ok(server)
     }
@@ -99,8 +104,6 @@ impl MariaDbServer {
     /// Creates the system tables, like `mariadb-install-db`, which is in another package.
     fn create_system_tables(&self) -> Result<(), ServerError> {
         system("create the data folder", fs::create_dir(self.data()))?;
-        let created = fs::create_dir(self.temporary());
-        system("create the folder for temporary tables", created)?;
         let mut statements = BEGIN.as_bytes().to_vec();
         for file in find_system_tables(&self.product.0).into_iter().flatten() {
             let action = format!("read {}", file.display());

@@ -11,3 +11,4 @@ pub(crate) mod redis;
 pub(crate) mod server;
 pub(crate) mod server_certificates;
 pub(crate) mod sqs;
+mod template;

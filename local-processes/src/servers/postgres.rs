@@ -11,6 +11,7 @@ use nix::sys::signal::Signal;
 use nix::unistd::{Uid, User};
 
 use super::server::{Product, Server, run, system};
+use super::template;
 use crate::{ServerError, make_certificates};
 
 /// Debian's installation folder, with a subfolder for each version.
@@ -63,7 +64,7 @@ impl PostgresServer {
     /// The server never runs as root. If this process runs as root, the call grants other users search permission on the parent folder and
     /// on enclosing temporary folders.
     pub fn start(folder: &Path, settings: &[(&str, &str)]) -> Result<Self, ServerError> {
-        let server = Self::create(folder, settings)?;
+        let mut server = Self::create(folder, settings)?;
         let mut create = server.command("initdb");
         // No fsync, because the new cluster need not survive a power loss.
         create.args([
@@ -73,7 +74,10 @@ impl PostgresServer {
             "--locale=C",
             "--no-sync",
         ]);
-        server.initialise_and_start("initdb", create)
+        let program = server.product.programs.join(Postgres::PROGRAM);
+        template::create_or_copy(&program, &server.data(), || server.initialise("initdb", create))?;
+        server.restart()?;
+        Ok(server)
     }
 
     /// Copies this server, and starts the copy as its asynchronous standby, with the same settings. `select pg_promote()` makes it a
@@ -81,7 +85,7 @@ impl PostgresServer {
     pub fn start_standby(&self, folder: &Path) -> Result<Self, ServerError> {
         let settings = self.settings().iter();
         let settings: Vec<_> = settings.map(|(name, value)| (&**name, &**value)).collect();
-        let standby = Self::create(folder, &settings)?;
+        let mut standby = Self::create(folder, &settings)?;
         let mut copy = standby.command("pg_basebackup");
         copy.args([
             "--write-recovery-conf",
@@ -90,7 +94,9 @@ impl PostgresServer {
             "--dbname",
         ]);
         copy.arg(self.url("postgres"));
-        standby.initialise_and_start("pg_basebackup", copy)
+        standby.initialise("pg_basebackup", copy)?;
+        standby.restart()?;
+        Ok(standby)
     }
 
     /// A server without data.
@@ -111,15 +117,9 @@ impl PostgresServer {
         Ok(server)
     }
 
-    /// Runs a program that creates the server's data, and starts the server.
-    fn initialise_and_start(
-        mut self,
-        program: &'static str,
-        mut command: Command,
-    ) -> Result<Self, ServerError> {
-        run(program, command.arg("--pgdata").arg(self.data()))?;
-        self.restart()?;
-        Ok(self)
+    /// Runs a program that creates the server's data.
+    fn initialise(&self, program: &'static str, mut command: Command) -> Result<(), ServerError> {
+        run(program, command.arg("--pgdata").arg(self.data()))
     }
 
     /// The connection string for a database, as the superuser.
