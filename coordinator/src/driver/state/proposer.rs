@@ -80,15 +80,6 @@ impl Proposer {
         self.enqueue(command, Linger::Never)
     }
 
-    /// Like [`propose`](Self::propose), for a command that may linger to be batched.
-    pub(super) fn propose_within(
-        &self,
-        linger: Linger,
-        command: Command,
-    ) -> impl Future<Output = Result<CommandResult, ProposeError>> + Send + use<> {
-        self.enqueue(command, linger)
-    }
-
     /// Proposes a command that may linger, and returns when it is applied or lost.
     pub(super) fn propose_lazily(&self, command: Command) -> impl Future<Output = ()> + Send + use<> {
         // If the process stops, the command is lost, and the next leader redelivers the decision.
@@ -96,9 +87,9 @@ impl Proposer {
             .map(drop)
     }
 
-    /// Queues the command before returning, unless the queue is full, so that the returned future does not hold the command and stays
-    /// small.
-    fn enqueue(
+    /// Like [`propose`](Self::propose), for a command that may linger to be batched. Queues the command before returning, unless the queue
+    /// is full, so that the returned future does not hold the command and stays small.
+    pub(super) fn enqueue(
         &self,
         command: Command,
         linger: Linger,

@@ -80,7 +80,7 @@ impl ReplicatedTable {
         linger: Linger,
     ) -> impl Future<Output = Result<ProposalOutcome, DriverError>> + Send + use<> {
         let (ours, decided_at) = (proposal.decision.clone(), proposal.decided_at);
-        let proposed = self.proposer.propose_within(linger, Command::Decide(proposal));
+        let proposed = self.proposer.enqueue(Command::Decide(proposal), linger);
         proposed.map(move |applied| match applied? {
             CommandResult::Decided(record) => {
                 if (&record.decision, record.decided_at) == (&ours, decided_at) {
