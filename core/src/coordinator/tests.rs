@@ -126,6 +126,19 @@ fn a_commit_is_answered_from_the_table_or_runs_once_its_members_are_known() {
 }
 
 #[test]
+fn only_a_participant_whose_data_is_lost_may_not_inquire() {
+    let mut node = TestNode::with_members(request("x").members());
+    node.table.apply(&Command::Register {
+        participant: "b".parse().unwrap(),
+        registration: RegistryEntry::of_lost(),
+    });
+    let check = |name: &str| check_inquirer(&node, &name.parse().unwrap());
+    assert_eq!(check("a"), Ok(()));
+    assert_eq!(check("unregistered"), Ok(()));
+    assert!(matches!(check("b"), Err(Refusal::UnknownParticipant { .. })));
+}
+
+#[test]
 fn an_abort_of_an_inactive_transaction_is_recorded_for_every_request() {
     let members = request("x").members().clone();
     let mut node = TestNode::with_members(&members);
