@@ -59,7 +59,8 @@ impl Product for Postgres {
 }
 
 impl PostgresServer {
-    /// Creates a database cluster in this folder, which must not exist, and starts it. Blocks for a second or two.
+    /// Creates a database cluster in this folder, which must not exist, and starts it. Blocks for a second or two. Under `./test` the
+    /// cluster is a copy of a template, so all servers have the same system identifier.
     ///
     /// The server never runs as root. If this process runs as root, the call grants other users search permission on the parent folder and
     /// on enclosing temporary folders.

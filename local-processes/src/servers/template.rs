@@ -1,7 +1,7 @@
 //! Templates of a database server's initial data. Copying one takes a tenth of the time that `initdb` takes, and the tests start about
 //! two hundred servers.
 //!
-//! Templates are used only if `UNANIMO_SERVER_TEMPLATES` names an existing folder for them. `./test` creates that folder, and deletes it.
+//! Templates are used only if `UNANIMO_SERVER_TEMPLATES` is set, and its folder must exist. `./test` creates that folder, and deletes it.
 
 use std::fs::{self, File};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
@@ -18,7 +18,7 @@ pub(super) fn create_or_copy(
     data: &Path,
     create: impl FnOnce() -> Result<(), ServerError>,
 ) -> Result<(), ServerError> {
-    match std::env::var_os("UNANIMO_SERVER_TEMPLATES") {
+    match std::env::var_os("UNANIMO_SERVER_TEMPLATES").filter(|folder| !folder.is_empty()) {
         Some(templates) => Template::of(program, templates.as_ref()).create_or_copy(data, create),
         None => create(),
     }
