@@ -1,4 +1,4 @@
-//! Callers share checkpoints, and each gets a result.
+//! Group commit of checkpoints: callers share one checkpoint, and each gets a result.
 
 use std::pin::pin;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -14,7 +14,7 @@ use unanimo_table::{
 
 use crate::fixture::open_with;
 
-/// How long a test waits for another thread before it fails.
+/// Timeout of a test's wait for another thread.
 const DEADLINE: Duration = Duration::from_secs(60);
 
 /// A table that calls a hook before each checkpoint.

@@ -153,7 +153,7 @@ async fn probe(mut channel: Channel) -> bool {
     poll_fn(|context| channel.poll_ready(context)).await.is_ok() && channel.call(request).await.is_ok()
 }
 
-/// Error of calls over a dead connection. They may have been carried out.
+/// Indefinite error of calls over a dead connection: their outcome is unknown.
 pub(super) fn connection_is_dead() -> Status {
     Status::unavailable(
         "connection dead: no reply for two seconds, not even to a probe, or its address was deregistered; reconnecting",
