@@ -13,7 +13,7 @@ use unanimo_core::error_chain;
 use unanimo_participant::{ResourceError, TransactionId};
 
 use crate::connections::connection::{Rows, column};
-use crate::connections::driver::BoxError;
+use crate::connections::driver::{BoxError, Cause, Driver as _};
 use crate::connections::failure::{has_code, is_read_only};
 use crate::connections::pipeline::{Pipeline, Pipelines};
 use crate::connections::pool::{Lease, NoConnection, Pool};
@@ -243,7 +243,15 @@ impl Server {
         let end = format!(
             "begin; set local role none; select pid, pg_terminate_backend(pid) {FROM_SESSIONS} and {which}; commit"
         );
-        match Self::execute_on(pool, &end).await? {
+        let mut executed = Self::execute_on(pool, &end).await?;
+        // A kill often follows a lost connection, and the same cause may have broken all idle connections of this pool.
+        for _ in 0..pool.size {
+            match &executed {
+                Err(error) if is_lost(error) => executed = Self::execute_on(pool, &end).await?,
+                _ => break,
+            }
+        }
+        match executed {
             Ok(ended) => Ok(ended.iter().map(|row| column(Some(row), 0).to_owned()).collect()),
             Err(error) if has_code(&error, &SqlState::INSUFFICIENT_PRIVILEGE) => Err(unavailable(format!(
                 "cannot end a session that this participant has left under another database user ({}). Grant pg_signal_backend \
@@ -391,6 +399,12 @@ impl Server {
 async fn configure(lease: &Lease<Sql>, statements: &str) -> Result<(), ResourceError> {
     let set = timeout(TIMEOUT, lease.connection.connection.rows(statements)).await;
     set.map_err(no_answer)?.map(drop).map_err(unavailable)
+}
+
+/// Whether the connection was lost, or the server has ended its session.
+fn is_lost(error: &tokio_postgres::Error) -> bool {
+    has_code(error, &SqlState::ADMIN_SHUTDOWN)
+        || matches!(TokioPostgres::cause(error), Some(Cause::Connection))
 }
 
 fn no_answer(_: Elapsed) -> ResourceError {

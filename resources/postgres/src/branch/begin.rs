@@ -1,24 +1,28 @@
 //! Opens an SQL transaction on a leased connection: session settings, `begin`, and the branch's lock.
 //!
-//! The service's SQL is never pipelined behind the `begin`. A cancel request or a statement timeout can fail the `begin` before it takes
-//! effect, and the server would then run that SQL in autocommit mode.
+//! A cancel request or a statement timeout can fail the `begin` before it takes effect, and SQL that a driver has pipelined behind it would
+//! run in autocommit mode. So the service's SQL waits for the reply, unless the `begin` is [deferred](super::deferred_begin).
 
 use tokio::time::Instant;
-use tokio_postgres::error::SqlState;
 use unanimo_core::Position;
 use unanimo_participant::TransactionId;
 
+use super::deferred_begin::DeferredBegin;
 use super::session::{Session, explain_error};
 use super::settings::SessionSettings;
 use crate::connections::driver::{BoxError, Driver};
 use crate::connections::failure::{Failure, has_state};
 use crate::connections::pool::Lease;
+use crate::connections::prelude::Prelude;
 use crate::journal::early_records::{Announcement, EarlyRecord, EarlyRecords};
 use crate::journal::tables;
 use crate::marks::SETTING;
 use crate::names::Names;
 use crate::row_key::use_index;
 use crate::scope::Scope;
+
+/// The name of the prepared statement for a deferred `begin`.
+const BEGIN: &str = "unanimo_begin";
 
 /// A connection that is about to begin an SQL transaction.
 pub(crate) struct SessionStart<D: Driver> {
@@ -37,7 +41,7 @@ impl<D: Driver> SessionStart<D> {
         let begin = self.begin_statements(lock).await.map_err(Failure::of::<D>)?;
         match D::run(&mut self.lease.connection, &begin).await {
             Ok(_) => {}
-            Err(error) if is_held::<D>(&error) => {
+            Err(error) if has_state::<D>(&error, &tables::LOCK_IS_HELD) => {
                 let rolled_back = self.into_session(None).rollback().await;
                 rolled_back.map_err(|error| Failure::Unavailable(error.into()))?;
                 return Ok(None);
@@ -49,6 +53,37 @@ impl<D: Driver> SessionStart<D> {
             forgotten.map_err(Failure::of::<D>)?;
         }
         Ok(Some(self.into_session(None)))
+    }
+
+    /// Like [`begin`](Self::begin) with the branch's lock, but only queues the statements if the connection supports that. The session's
+    /// first use must be [`Session::run_first`].
+    pub(crate) async fn defer(mut self, lock: u64) -> Result<Option<Session<D>>, Failure> {
+        let preludes = D::preludes(&self.lease.connection).filter(|_| !self.lease.is_pooled);
+        let Some(preludes) = preludes.cloned() else {
+            return self.begin(Some(lock)).await;
+        };
+        self.apply_settings().await?;
+        let prelude = self.prelude(lock).await.map_err(Failure::of::<D>)?;
+        let result = preludes
+            .send(prelude)
+            .map_err(|error| Failure::Unavailable(error.into()))?;
+        Ok(Some(
+            self.into_session(None).with_deferred_begin(DeferredBegin(result)),
+        ))
+    }
+
+    async fn prelude(&mut self, lock: u64) -> Result<Prelude, BoxError> {
+        tables::LOCK.prepare::<D>(&mut self.lease).await?;
+        let mut prelude = Prelude::default();
+        // If this fails, the connection is closed.
+        if !self.lease.statements.contains(&BEGIN) {
+            prelude.prepare(BEGIN, "begin")?;
+            self.lease.statements.push(BEGIN);
+        }
+        prelude.execute(BEGIN, &[])?;
+        let (key, id) = (lock.cast_signed().to_string(), self.transaction.to_string());
+        prelude.execute(tables::LOCK.name, &[&key, &id])?;
+        Ok(prelude)
     }
 
     /// Like [`begin`](Self::begin) with the branch's lock, and writes an [early record](crate::journal::early_records) if possible.
@@ -143,9 +178,4 @@ impl<D: Driver> SessionStart<D> {
     fn into_session(self, record: Option<EarlyRecord>) -> Session<D> {
         Session::new(self.lease, self.transaction, self.application, record)
     }
-}
-
-/// Whether [`tables::LOCK`] has failed because another SQL transaction holds the branch's lock.
-fn is_held<D: Driver>(error: &BoxError) -> bool {
-    has_state::<D>(error, &SqlState::INVALID_TEXT_REPRESENTATION)
 }

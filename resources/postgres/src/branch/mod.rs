@@ -3,6 +3,7 @@
 pub(crate) mod begin;
 pub(crate) mod branches;
 pub(crate) mod commit_guard;
+pub(crate) mod deferred_begin;
 pub(crate) mod lock_holders;
 pub(crate) mod operation;
 pub(crate) mod refusal;

@@ -67,7 +67,7 @@ pub(crate) type Run<C> = Arc<dyn for<'a> Fn(&'a mut C, Bytes) -> BoxFuture<'a, V
 /// The queries of one call in an interactive transaction.
 pub(crate) type BoxedQueries<C> = Box<dyn for<'a> FnOnce(&'a mut C) -> BoxFuture<'a, VoteResult> + Send>;
 
-/// The default operation function, which votes No. It still runs with the branch's lock, because another process may have an operation
+/// The default operation function, which votes No. Its vote still needs the branch's lock, because another process may have an operation
 /// function, and may have promised the branch.
 pub(crate) fn refuse_all<C>() -> Run<C> {
     let reason = "this service accepts no one-shot operations: it only joins interactive transactions";

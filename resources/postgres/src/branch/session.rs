@@ -2,11 +2,14 @@
 
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use tokio::time::timeout;
 use tokio_postgres::error::SqlState;
 use unanimo_core::{BUSY, RequestHash};
 use unanimo_participant::{ResourceError, TransactionId};
 
+use super::deferred_begin::{BeginFailure, DeferredBegin};
+use super::operation::VoteResult;
 use super::{commit_guard, standby_barrier};
 use crate::connections::driver::{BoxError, Cause, Driver};
 use crate::connections::echo::Echo;
@@ -51,6 +54,7 @@ pub(crate) struct Session<D: Driver> {
     /// Whether a `COMMIT` or `PREPARE TRANSACTION` may have reached the server.
     has_sent_commit: bool,
     early_record: Option<EarlyRecord>,
+    deferred_begin: Option<DeferredBegin>,
 }
 
 /// The result of a vote request.
@@ -84,7 +88,41 @@ impl<D: Driver> Session<D> {
             is_stale: false,
             has_sent_commit: false,
             early_record,
+            deferred_begin: None,
         }
+    }
+
+    pub(super) fn with_deferred_begin(mut self, begin: DeferredBegin) -> Self {
+        self.deferred_begin = Some(begin);
+        self
+    }
+
+    /// Runs the first operation, and confirms a deferred `begin`. After an error the caller has to call [`undo_begin`](Self::undo_begin).
+    pub(crate) async fn run_first(
+        &mut self,
+        operation: impl for<'a> FnOnce(&'a mut D::Connection) -> BoxFuture<'a, VoteResult>,
+    ) -> Result<VoteResult, BeginFailure> {
+        let connection = &mut self.lease.connection;
+        match self.deferred_begin.take() {
+            Some(begin) => begin.run::<D>(connection, ROLLBACK_GRACE, operation).await,
+            None => Ok(operation(connection).await),
+        }
+    }
+
+    /// Rolls back a deferred `begin` that has failed. Kills the session unless the server confirms the rollback.
+    pub(crate) async fn undo_begin(
+        mut self,
+        server: &Server,
+        failure: &BeginFailure,
+    ) -> Result<(), ResourceError> {
+        if let BeginFailure::Refused(_) = failure
+            && let Ok(Ok(())) = timeout(ROLLBACK_GRACE, self.try_rollback()).await
+        {
+            self.end();
+            return Ok(());
+        }
+        drop(self.lease);
+        server.end_connection(&self.application).await
     }
 
     /// The record that was written with the `begin`, if any.

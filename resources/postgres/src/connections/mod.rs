@@ -9,6 +9,7 @@ pub(crate) mod failure;
 mod hosts;
 pub(crate) mod pipeline;
 pub(crate) mod pool;
+pub(crate) mod prelude;
 mod spare_connections;
 pub(crate) mod sql;
 pub(crate) mod statements;

@@ -4,19 +4,20 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use tokio::time::{timeout, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 use unanimo_core::{BUSY, Vote};
 use unanimo_participant::database::{EarlierRuns, HoldExpiry, abort_interrupted, admit_heartbeat};
 use unanimo_participant::shared_journal::SharedState;
 use unanimo_participant::{BindingTable, Durable, LockHolder, Preparation, ResourceError, TransactionId};
 
 use super::journal_client::JournalClient;
-use super::sessions::Sessions;
-use crate::branch::branches::{Branch, Branches};
+use super::sessions::{BeginMode, Sessions};
+use crate::branch::branches::{Branch, Branches, Call};
+use crate::branch::deferred_begin::BeginFailure;
 use crate::branch::lock_holders::lock_holders;
 use crate::branch::operation::VoteResult;
 use crate::branch::refusal::{end_reading, no, refuse};
-use crate::branch::session::{PromiseResult, ROLLBACK_GRACE};
+use crate::branch::session::{PromiseResult, ROLLBACK_GRACE, Session};
 use crate::checks::bindings::Bindings;
 use crate::checks::failover::FailoverCheck;
 use crate::checks::other_schemas::list_own_prepared;
@@ -26,6 +27,7 @@ use crate::connections::driver::Driver;
 use crate::connections::failure::Failure;
 use crate::connections::pool::Pool;
 use crate::journal::early_records::EarlyRecords;
+use crate::journal::tables::LOCK_IS_HELD;
 use crate::names::Incarnation;
 use crate::options::PostgresOptions;
 use crate::promise_kind::PromiseKind;
@@ -156,7 +158,10 @@ impl<D: Driver> Database<D> {
 
     /// Opens the SQL transaction of a branch without an operation, which locks the branch against other processes.
     pub(crate) async fn lock(&self, transaction: TransactionId) -> Result<(), ResourceError> {
-        let begun = self.sessions.begin(transaction, self.sessions.deadline()).await?;
+        let begun = self
+            .sessions
+            .begin(transaction, self.sessions.deadline(), BeginMode::Immediate)
+            .await?;
         let exhausted = || ResourceError::unavailable("all database connections are in use");
         let (session, call) = begun.ok_or_else(exhausted)?;
         call.finish(Some(Branch::Open(session)));
@@ -169,7 +174,44 @@ impl<D: Driver> Database<D> {
         transaction: TransactionId,
         operation: impl for<'a> FnOnce(&'a mut D::Connection) -> BoxFuture<'a, VoteResult>,
     ) -> Result<Preparation, ResourceError> {
+        self.run_until(transaction, self.sessions.deadline(), operation)
+            .await
+    }
+
+    /// Like [`run`](Self::run), and defers the `begin`. If that fails, the operation runs again after an immediate `begin`, which reports a
+    /// lasting error.
+    pub(crate) async fn run_repeatable(
+        &self,
+        transaction: TransactionId,
+        operation: impl for<'a> Fn(&'a mut D::Connection) -> BoxFuture<'a, VoteResult>,
+    ) -> Result<Preparation, ResourceError> {
         let deadline = self.sessions.deadline();
+        if self.shares_journal() && !self.branches.is_known(transaction) {
+            let begun = self.sessions.begin(transaction, deadline, BeginMode::Deferred);
+            let Some((mut session, call)) = begun.await? else {
+                return Ok(pool_exhausted());
+            };
+            let voted = timeout_at(deadline, session.run_first(&operation)).await;
+            let failure = match voted.map_err(|_| self.sessions.timeout_error())? {
+                Ok(voted) => return self.conclude(voted, true, session, call).await,
+                Err(failure) => failure,
+            };
+            session.undo_begin(&self.server, &failure).await?;
+            call.finish(None);
+            if failure == BeginFailure::Refused(LOCK_IS_HELD) {
+                return Err(ResourceError::elsewhere());
+            }
+        }
+        // Boxed, so that the future of a deferred `begin` stays small.
+        Box::pin(self.run_until(transaction, deadline, operation)).await
+    }
+
+    async fn run_until(
+        &self,
+        transaction: TransactionId,
+        deadline: Instant,
+        operation: impl for<'a> FnOnce(&'a mut D::Connection) -> BoxFuture<'a, VoteResult>,
+    ) -> Result<Preparation, ResourceError> {
         let open = self.branches.take_open(transaction);
         let is_first = open.is_none();
         let begun = match open {
@@ -177,10 +219,14 @@ impl<D: Driver> Database<D> {
                 let call = self.branches.call(transaction, session.application.clone());
                 Some((session, call))
             }
-            None => self.sessions.begin(transaction, deadline).await?,
+            None => {
+                self.sessions
+                    .begin(transaction, deadline, BeginMode::Immediate)
+                    .await?
+            }
         };
         let Some((mut session, call)) = begun else {
-            return Ok(no(format!("{BUSY} all database connections are in use")));
+            return Ok(pool_exhausted());
         };
         let running = async {
             if !is_first {
@@ -189,7 +235,19 @@ impl<D: Driver> Database<D> {
             operation(session.connection()).await
         };
         let voted = timeout_at(deadline, running).await;
-        let refused = match voted.map_err(|_| self.sessions.timeout_error())? {
+        let voted = voted.map_err(|_| self.sessions.timeout_error())?;
+        self.conclude(voted, is_first, session, call).await
+    }
+
+    /// Keeps or ends the SQL transaction after an operation.
+    async fn conclude(
+        &self,
+        voted: VoteResult,
+        is_first: bool,
+        mut session: Session<D>,
+        call: Call<'_, D>,
+    ) -> Result<Preparation, ResourceError> {
+        let refused = match voted {
             Ok(Vote::Yes) => {
                 call.finish(Some(Branch::Open(session)));
                 return Ok(Preparation::Yes {
@@ -426,6 +484,10 @@ impl<D: Driver> Database<D> {
         })
         .await
     }
+}
+
+fn pool_exhausted() -> Preparation {
+    no(format!("{BUSY} all database connections are in use"))
 }
 
 /// Sweeps until the database is dropped.

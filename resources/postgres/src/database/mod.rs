@@ -8,3 +8,4 @@ mod sessions;
 
 pub(crate) use instance::Database;
 pub(crate) use prepared_journal::PreparedJournal;
+pub(crate) use sessions::BeginMode;

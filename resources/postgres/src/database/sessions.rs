@@ -25,6 +25,14 @@ use crate::server::{Server, TIMEOUT};
 /// The lock timeout of decisions and holds. The participant retries a decision that times out.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// When the `begin` of a branch is sent.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum BeginMode {
+    Immediate,
+    /// [With the first statement](crate::branch::deferred_begin), unless the branch writes an early record. Requires a shared journal.
+    Deferred,
+}
+
 pub(crate) struct Sessions<D: Driver> {
     server: Arc<Server>,
     branches: Arc<Branches<D>>,
@@ -166,6 +174,7 @@ impl<D: Driver> Sessions<D> {
         &self,
         transaction: TransactionId,
         deadline: Instant,
+        mode: BeginMode,
     ) -> Result<Option<(Session<D>, Call<'_, D>)>, ResourceError> {
         let mut announcement = self.early_records.take_announcement(transaction);
         loop {
@@ -189,6 +198,7 @@ impl<D: Driver> Sessions<D> {
                             .begin_with_record(names, &self.early_records, announcement)
                             .await
                     }
+                    None if mode == BeginMode::Deferred => start.defer(names.lock_key(transaction)).await,
                     None => {
                         start
                             .begin(self.shares_journal().then(|| names.lock_key(transaction)))

@@ -3,6 +3,7 @@
 use std::sync::LazyLock;
 use std::time::Duration;
 
+use tokio_postgres::error::SqlState;
 use unanimo_core::table::{ClusterIdentity, Witness};
 use unanimo_core::{Generation, Position};
 use unanimo_participant::TransactionId;
@@ -250,8 +251,11 @@ pub(crate) fn sync(names: &Names, generation: u64) -> String {
 const TAKE_LOCK: &str =
     "replace(pg_try_advisory_xact_lock($1)::text, 'false', 'held by another process')::boolean";
 
+/// The error of [`TAKE_LOCK`] if another SQL transaction has the lock.
+pub(crate) const LOCK_IS_HELD: SqlState = SqlState::INVALID_TEXT_REPRESENTATION;
+
 /// Takes the advisory lock of a branch, and sets [`SETTING`] to the transaction's id. `PREPARE TRANSACTION` keeps the lock until the
-/// decision. If another transaction has the lock, the statement fails (`22P02`). Returns no row.
+/// decision. If another transaction has the lock, the statement fails with [`LOCK_IS_HELD`]. Returns no row.
 ///
 /// Parameters: the key of the lock and the transaction.
 pub(crate) static LOCK: Statement = Statement {

@@ -24,10 +24,10 @@ mod tls;
 // These modules run only with `tokio-postgres`, except that `cancelled_waits` also runs with sqlx 0.9.
 mod all_rules_reserving;
 mod bindings;
-mod cancelled_begins;
 mod cancelled_waits;
 mod connection_limit;
 mod crashes;
+mod deferred_begins;
 mod deferred_triggers;
 mod documented;
 mod duplicate_names;
