@@ -8,7 +8,7 @@ const DIVISOR: u32 = 8;
 /// Decisions linger only with this many transactions in flight. With fewer, another decision would seldom arrive in time; with more,
 /// entries are large anyway.
 const IN_FLIGHT: Range<usize> = DIVISOR as usize..128;
-/// Bounds of a decision's linger. The minimum is the resolution of timers.
+/// Bounds of a decision's linger, which the proposer may extend once. The minimum is the resolution of timers.
 const TIMEOUT: RangeInclusive<Duration> = Duration::from_millis(1)..=Duration::from_millis(5);
 
 /// How long a command may linger.

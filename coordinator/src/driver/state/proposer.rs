@@ -25,6 +25,9 @@ const COMMANDS_PER_ENTRY: usize = 256;
 /// Batch size that ends a linger, not counting acknowledgements. A batch of this size amortizes the cost of an entry, and waiting for more
 /// would raise tail latency.
 const TARGET_BATCH_COMMANDS: usize = 32;
+/// Batch size from which the linger of a decision is extended once. A smaller batch may hold all the hot rows that other transactions
+/// wait for, so more time would not fill it.
+const EXTENDED_BATCH_COMMANDS: usize = 8;
 /// Maximum number of entries in flight.
 const ENTRIES_IN_FLIGHT: usize = 4;
 /// Capacity of the queue. Callers wait while it is full; admission control bounds their number.
@@ -156,21 +159,30 @@ fn add(entry: &mut Vec<QueuedCommand>, next: QueuedCommand) {
     entry.push(next);
 }
 
-/// Collects commands until the earliest linger expires, or the batch is large enough. False once the queue is closed and no command is
-/// left. Decisions do not linger during a `backoff`.
+/// Collects commands until the earliest linger expires, with its [extension](EXTENDED_BATCH_COMMANDS), or the batch is large enough. False
+/// once the queue is closed and no command is left. Decisions do not linger during a `backoff`.
 async fn collect(
     pending: &mut mpsc::Receiver<QueuedCommand>,
     entry: &mut Vec<QueuedCommand>,
     backoff: &mut BatchBackoff,
 ) -> bool {
     let (mut is_lingering, mut has_lingering_decision, mut batch_size) = (false, false, 0);
+    // The timeout of the decision whose linger expires first.
+    let (mut extension, mut is_extended) = (None, false);
     // One timer serves the whole batch, because registering a timer may cost a system call.
     let mut due = pin!(sleep_until(Instant::now()));
     loop {
         // Both arms are cancel safe: a cancelled `recv` takes no command.
         let next = tokio::select! {
             next = pending.recv() => next,
-            () = &mut due, if is_lingering => break,
+            () = &mut due, if is_lingering => match extension {
+                Some(timeout) if batch_size >= EXTENDED_BATCH_COMMANDS && !is_extended => {
+                    due.as_mut().reset(Instant::now() + timeout);
+                    is_extended = true;
+                    continue;
+                }
+                _ => break,
+            },
         };
         let Some(next) = next else {
             return !entry.is_empty();
@@ -193,6 +205,7 @@ async fn collect(
         if !is_lingering || until < due.deadline() {
             due.as_mut().reset(until);
             is_lingering = true;
+            extension = matches!(linger, Linger::Decision(_)).then_some(timeout);
         }
     }
     match (has_lingering_decision, batch_size) {
@@ -303,8 +316,8 @@ mod tests {
         }
     }
 
-    /// Queues `count` commands, and returns whether their batch has lingered.
-    async fn lingers(count: usize, linger: Linger, backoff: &mut BatchBackoff) -> bool {
+    /// Queues `count` commands, and returns how long their batch has lingered.
+    async fn lingered(count: usize, linger: Linger, backoff: &mut BatchBackoff) -> Duration {
         let (queue, mut pending) = mpsc::channel(QUEUE);
         for _ in 0..count {
             let transactions = Vec::new();
@@ -313,7 +326,24 @@ mod tests {
         }
         let begun = Instant::now();
         assert!(collect(&mut pending, &mut Vec::new(), backoff).await);
-        !begun.elapsed().is_zero()
+        begun.elapsed()
+    }
+
+    async fn lingers(count: usize, linger: Linger, backoff: &mut BatchBackoff) -> bool {
+        !lingered(count, linger, backoff).await.is_zero()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_large_batch_of_decisions_extends_its_linger_once() {
+        let timeout = Duration::from_millis(5);
+        for (count, linger, expected) in [
+            (EXTENDED_BATCH_COMMANDS - 1, Linger::Decision(timeout), timeout),
+            (EXTENDED_BATCH_COMMANDS, Linger::Decision(timeout), 2 * timeout),
+            (EXTENDED_BATCH_COMMANDS, Linger::Lazy(timeout), timeout),
+        ] {
+            let waited = lingered(count, linger, &mut BatchBackoff::default()).await;
+            assert_eq!(waited, expected, "{count}, {linger:?}");
+        }
     }
 
     #[tokio::test(start_paused = true)]
