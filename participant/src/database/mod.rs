@@ -30,6 +30,7 @@ pub use promise_checks::{count_lost, count_reappeared};
 pub use sql_faults::log_sql_fault;
 pub use sweep::{abort_interrupted, sweep};
 pub use table_report::TableReport;
+pub use unanimo_proto::exchange::yield_to_ready_tasks;
 pub use unanimo_proto::transport::{ClientCertificate, ClientCertificateError, KeyPair};
 pub use wrong_setting::{WrongSetting, join_settings};
 

@@ -17,12 +17,17 @@ pub(crate) const HAS_BUCKETS: &str =
 pub(crate) const ADD_BUCKETS: &str = "begin; set local lock_timeout = '1s'; alter table unanimo_participants \
      add bucket bigint not null default 0, drop constraint unanimo_participants_pkey, add primary key (participant, bucket); commit";
 
-/// Disables sequential scans. A prepared statement that was planned while the table was small would scan all versions of the row. The
+/// Disables sequential scans and JIT. A prepared statement that was planned while the table was small would scan all versions of the row. The
 /// server ignores a new index until older transactions have ended, and the cost of a disabled scan would then trigger JIT compilation for
 /// every statement.
+pub(crate) const INDEX_SETTINGS: [&str; 2] = ["enable_seqscan = off", "jit = off"];
+
+/// The statements that apply [`INDEX_SETTINGS`].
 pub(crate) fn use_index(scope: Scope) -> String {
     let set = scope.command();
-    format!("{set} enable_seqscan = off; {set} jit = off")
+    INDEX_SETTINGS
+        .map(|setting| format!("{set} {setting}"))
+        .join("; ")
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -3,26 +3,22 @@
 //! A cancel request or a statement timeout can fail the `begin` before it takes effect, and SQL that a driver has pipelined behind it would
 //! run in autocommit mode. So the service's SQL waits for the reply, unless the `begin` is [deferred](super::deferred_begin).
 
-use tokio::time::Instant;
-use unanimo_core::Position;
 use unanimo_participant::TransactionId;
 
 use super::deferred_begin::DeferredBegin;
+use super::preludes;
 use super::session::{Session, explain_error};
 use super::settings::SessionSettings;
 use crate::connections::driver::{BoxError, Driver};
 use crate::connections::failure::{Failure, has_state};
 use crate::connections::pool::Lease;
-use crate::connections::prelude::Prelude;
+use crate::connections::prelude::{PiggybackQueue, PreludeSender};
 use crate::journal::early_records::{Announcement, EarlyRecord, EarlyRecords};
 use crate::journal::tables;
 use crate::marks::SETTING;
 use crate::names::Names;
 use crate::row_key::use_index;
 use crate::scope::Scope;
-
-/// The name of the prepared statement for a deferred `begin`.
-const BEGIN: &str = "unanimo_begin";
 
 /// A connection that is about to begin an SQL transaction.
 pub(crate) struct SessionStart<D: Driver> {
@@ -55,35 +51,41 @@ impl<D: Driver> SessionStart<D> {
         Ok(Some(self.into_session(None)))
     }
 
-    /// Like [`begin`](Self::begin) with the branch's lock, but only queues the statements if the connection supports that. The session's
-    /// first use must be [`Session::run_first`].
-    pub(crate) async fn defer(mut self, lock: u64) -> Result<Option<Session<D>>, Failure> {
-        let preludes = D::preludes(&self.lease.connection).filter(|_| !self.lease.is_pooled);
-        let Some(preludes) = preludes.cloned() else {
-            return self.begin(Some(lock)).await;
-        };
-        self.apply_settings().await?;
-        let prelude = self.prelude(lock).await.map_err(Failure::of::<D>)?;
-        let result = preludes
-            .send(prelude)
-            .map_err(|error| Failure::Unavailable(error.into()))?;
-        Ok(Some(
-            self.into_session(None).with_deferred_begin(DeferredBegin(result)),
-        ))
+    /// The sender of preludes, if the connection can [`defer`](Self::defer) its `begin`.
+    pub(crate) fn preludes(&self) -> Option<PreludeSender> {
+        D::preludes(&self.lease.connection)
+            .filter(|_| !self.lease.is_pooled)
+            .cloned()
     }
 
-    async fn prelude(&mut self, lock: u64) -> Result<Prelude, BoxError> {
-        tables::LOCK.prepare::<D>(&mut self.lease).await?;
-        let mut prelude = Prelude::default();
-        // If this fails, the connection is closed.
-        if !self.lease.statements.contains(&BEGIN) {
-            prelude.prepare(BEGIN, "begin")?;
-            self.lease.statements.push(BEGIN);
-        }
-        prelude.execute(BEGIN, &[])?;
-        let (key, id) = (lock.cast_signed().to_string(), self.transaction.to_string());
-        prelude.execute(tables::LOCK.name, &[&key, &id])?;
-        Ok(prelude)
+    /// Like [`begin`](Self::begin) with the branch's lock, but only queues the statements. The session's first use must be
+    /// [`Session::run_first`].
+    ///
+    /// With an announcement, the `begin` follows an [early record](crate::journal::early_records). Without one, the process is probably
+    /// under load, and the `begin` may carry a piggyback.
+    pub(crate) async fn defer(
+        mut self,
+        sender: &PreludeSender,
+        names: &Names,
+        records: &EarlyRecords,
+        announcement: Option<Announcement>,
+        piggybacks: &PiggybackQueue,
+    ) -> Result<Session<D>, Failure> {
+        self.apply_settings().await?;
+        let lease = &mut self.lease;
+        let prelude = match &announcement {
+            Some(announcement) => preludes::begin_with_record::<D>(lease, names, announcement).await,
+            None => preludes::begin::<D>(lease, names, self.transaction)
+                .await
+                .map(|begin| begin.carrying(piggybacks)),
+        };
+        let record = announcement.map(|announcement| records.track(&announcement));
+        let result = sender
+            .send(prelude.map_err(Failure::of::<D>)?)
+            .map_err(|error| Failure::Unavailable(error.into()))?;
+        Ok(self
+            .into_session(record)
+            .with_deferred_begin(DeferredBegin(result)))
     }
 
     /// Like [`begin`](Self::begin) with the branch's lock, and writes an [early record](crate::journal::early_records) if possible.
@@ -93,52 +95,48 @@ impl<D: Driver> SessionStart<D> {
         records: &EarlyRecords,
         announcement: Announcement,
     ) -> Result<Option<Session<D>>, Failure> {
-        let lock = names.lock_key(self.transaction);
         // Behind a pooler, a failure would pass the session to another client while the session still holds the lock.
         if !self.lease.is_pooled {
             self.apply_settings().await?;
-            let (key, sent) = (lock.cast_signed().to_string(), Instant::now());
-            let error = match self.write_record(names, &key, &announcement).await {
-                Ok(position) => {
-                    let record = position.map(|position| records.track(&announcement, position, sent));
-                    return Ok(Some(self.into_session(record)));
+            let mut record = records.track(&announcement);
+            let error = match self.write_record(names, &announcement).await {
+                Ok(columns) => {
+                    record.note_reply(columns.first().map(String::as_str));
+                    return Ok(Some(self.into_session(Some(record))));
                 }
                 Err(error) => error,
             };
-            records.pause();
             if let lost @ Failure::Unavailable(_) = explain_error::<D>(error) {
                 return Err(lost);
             }
-            // The ordinary path reports the error if it persists. A session's lock survives a rollback.
-            let undo = format!("rollback; select pg_advisory_unlock({key})");
+            // The ordinary path reports the error if it persists.
+            let undo = tables::undo_early_record(names, self.transaction);
             let undone = D::run(&mut self.lease.connection, &undo).await;
             undone.map_err(Failure::Unavailable)?;
         }
+        let lock = names.lock_key(self.transaction);
         self.begin(Some(lock)).await
     }
 
-    /// Commits the record and begins the branch's transaction, in one round trip. None if the journal has refused the record.
+    /// Commits the record and begins the branch's transaction, in one round trip. Returns the record's row, if any.
     async fn write_record(
         &mut self,
         names: &Names,
-        key: &str,
         announcement: &Announcement,
-    ) -> Result<Option<Position>, BoxError> {
-        let (lease, id) = (&mut self.lease, self.transaction.to_string());
-        tables::early_record_statement(names.row_key)
-            .prepare::<D>(lease)
+    ) -> Result<Vec<String>, BoxError> {
+        let (lease, record) = (&mut self.lease, tables::early_record_statement(names.row_key));
+        let parameters = tables::early_record_parameters(names, announcement);
+        let insert = record
+            .with::<D>(lease, &parameters.each_ref().map(String::as_str))
             .await?;
-        let insert = tables::insert_early_record(names, announcement);
-        let lock = tables::HAND_OVER_LOCK.with::<D>(lease, &[key, &id]).await?;
-        let use_index = use_index(Scope::Transaction);
-        // The user's default isolation level is for operations: concurrent records would get serialisation failures.
-        let all =
-            format!("begin isolation level read committed; {use_index}; {insert}; commit; begin; {lock}");
-        let columns = D::run(&mut lease.connection, &all).await?;
-        Ok(columns
-            .first()
-            .map(|text| text.parse().map(Position))
-            .transpose()?)
+        let [key, id] = tables::lock_parameters(names, self.transaction);
+        let lock = tables::HAND_OVER_LOCK.with::<D>(lease, &[&key, &id]).await?;
+        let (begin, use_index) = (tables::BEGIN_EARLY_RECORD, use_index(Scope::Transaction));
+        D::run(
+            &mut lease.connection,
+            &format!("{begin}; {use_index}; {insert}; commit; begin; {lock}"),
+        )
+        .await
     }
 
     /// Applies the settings to a direct connection. Precedes the `begin`, because a rollback would undo them.

@@ -14,6 +14,7 @@ use unanimo_core::Vote;
 use super::operation::VoteResult;
 use crate::connections::driver::Driver;
 use crate::connections::prelude::PreludeResult;
+use crate::journal::early_records::EarlyRecord;
 
 /// A `begin` whose result is outstanding.
 pub(super) struct DeferredBegin(pub(super) oneshot::Receiver<PreludeResult>);
@@ -21,7 +22,7 @@ pub(super) struct DeferredBegin(pub(super) oneshot::Receiver<PreludeResult>);
 /// Why an operation's vote does not count.
 #[derive(Debug, PartialEq)]
 pub(crate) enum BeginFailure {
-    /// The server has failed the `begin` or the lock, and has run no SQL of the operation.
+    /// The server has failed the `begin`, the lock or the early record, and has run no SQL of the operation.
     Refused(SqlState),
     /// The connection is lost or busy. The server may be running the operation's first statement.
     Unconfirmed,
@@ -32,6 +33,7 @@ impl DeferredBegin {
     pub(super) async fn run<D: Driver>(
         mut self,
         connection: &mut D::Connection,
+        record: Option<&mut EarlyRecord>,
         grace: Duration,
         operation: impl for<'a> FnOnce(&'a mut D::Connection) -> BoxFuture<'a, VoteResult>,
     ) -> Result<VoteResult, BeginFailure> {
@@ -40,7 +42,7 @@ impl DeferredBegin {
             // Prefers the result, so that the operation seldom sees the error of the `begin` as that of its first statement.
             biased;
             result = &mut self.0 => {
-                confirm(result.ok())?;
+                confirm(result.ok(), record)?;
                 return Ok(running.await);
             }
             vote = &mut running => vote,
@@ -54,17 +56,22 @@ impl DeferredBegin {
                 _ = D::run(connection, "") => self.0.try_recv().ok(),
             }
         };
-        confirm(match vote {
+        let result = match vote {
             // The changes of an abandoned statement commit with a Yes. Any other vote ends that statement.
             Ok(Vote::Yes) => fetching.await,
             _ => timeout(grace, fetching).await.ok().flatten(),
-        })?;
+        };
+        confirm(result, record)?;
         Ok(vote)
     }
 }
 
-fn confirm(result: Option<PreludeResult>) -> Result<(), BeginFailure> {
-    result
+fn confirm(result: Option<PreludeResult>, record: Option<&mut EarlyRecord>) -> Result<(), BeginFailure> {
+    let position = result
         .ok_or(BeginFailure::Unconfirmed)?
-        .map_err(BeginFailure::Refused)
+        .map_err(BeginFailure::Refused)?;
+    if let Some(record) = record {
+        record.note_reply(position.as_deref());
+    }
+    Ok(())
 }

@@ -5,6 +5,7 @@ pub(crate) mod connection;
 pub(crate) mod connection_string;
 pub(crate) mod driver;
 pub(crate) mod echo;
+pub(crate) mod error_fields;
 pub(crate) mod failure;
 mod hosts;
 pub(crate) mod pipeline;

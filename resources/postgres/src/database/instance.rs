@@ -11,6 +11,7 @@ use unanimo_participant::shared_journal::SharedState;
 use unanimo_participant::{BindingTable, Durable, LockHolder, Preparation, ResourceError, TransactionId};
 
 use super::journal_client::JournalClient;
+use super::piggybacked_commits::PiggybackedCommits;
 use super::sessions::{BeginMode, Sessions};
 use crate::branch::branches::{Branch, Branches, Call};
 use crate::branch::deferred_begin::BeginFailure;
@@ -42,6 +43,7 @@ pub(crate) struct Database<D: Driver> {
     failover: Option<Arc<FailoverCheck<D>>>,
     sessions: Sessions<D>,
     journal: JournalClient<D>,
+    commits: PiggybackedCommits,
     earlier_runs: EarlierRuns,
     hold_expiry: HoldExpiry,
 }
@@ -76,6 +78,7 @@ impl<D: Driver> Database<D> {
                 early_records,
                 options.operation_timeout,
             ),
+            commits: PiggybackedCommits::default(),
             earlier_runs: EarlierRuns::default(),
             hold_expiry: HoldExpiry::new(
                 options.participant.clone(),
@@ -107,6 +110,10 @@ impl<D: Driver> Database<D> {
 
     pub(crate) fn journal(&self) -> &JournalClient<D> {
         &self.journal
+    }
+
+    pub(super) fn commits(&self) -> &PiggybackedCommits {
+        &self.commits
     }
 
     /// None with a shared journal.
@@ -178,8 +185,8 @@ impl<D: Driver> Database<D> {
             .await
     }
 
-    /// Like [`run`](Self::run), and defers the `begin`. If that fails, the operation runs again after an immediate `begin`, which reports a
-    /// lasting error.
+    /// Like [`run`](Self::run), and defers the `begin` if the connection supports that. If a deferred `begin` fails, the operation runs
+    /// again after an immediate one, which reports a lasting error.
     pub(crate) async fn run_repeatable(
         &self,
         transaction: TransactionId,
@@ -327,9 +334,11 @@ impl<D: Driver> Database<D> {
             let error = "unknown redo format: written by another resource manager or a later version";
             return Err(ResourceError::promise_lost(error));
         };
+        let committing =
+            self.commits
+                .commit(&self.server, self.sessions.piggybacks(), transaction, incarnation);
         // If the prepared transaction is missing, an earlier call has committed it, or it was rolled back by hand.
-        let is_committed = self.server.commit(transaction, incarnation).await?
-            || self.server.rewrite_mark(transaction).await?;
+        let is_committed = committing.await? || self.server.rewrite_mark(transaction).await?;
         self.branches.remove(transaction);
         match is_committed {
             true => {

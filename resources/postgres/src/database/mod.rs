@@ -2,6 +2,7 @@
 
 mod instance;
 mod journal_client;
+mod piggybacked_commits;
 mod prepared_journal;
 mod prepared_watch;
 mod sessions;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use unanimo_core::table::{ClusterIdentity, Witness};
 use unanimo_core::{BUSY, Generation, RequestHash};
 use unanimo_participant::shared_journal::{JournalFuture, Lookup, Promise, SharedJournal, SharedState};
@@ -152,10 +152,16 @@ impl<D: Driver> PreparedJournal<D> {
                 return refuse_unrecorded(reason, session, call).await;
             }
         };
+        let sent = Instant::now();
         let preparing = session.prepare(self.0.server(), Incarnation::SHARED, Some(request));
         let (refused, is_duplicate) = match timeout(TIMEOUT, preparing).await.map_err(timeout_error)? {
             Ok(PrepareResult::Yes) => {
                 call.finish(None);
+                if let Some(begun) = session.deferred_at() {
+                    self.0
+                        .commits()
+                        .note_promise(transaction, sent - begun, sent.elapsed());
+                }
                 // The batch frees its connections together, so that the queued branches also begin together, and share a group commit.
                 votes.linger().await;
                 session.end();

@@ -17,8 +17,9 @@ use crate::checks::failover::FailoverCheck;
 use crate::connections::driver::Driver;
 use crate::connections::failure::Failure;
 use crate::connections::pool::{Lease, NoConnection, Pool};
+use crate::connections::prelude::PiggybackQueue;
 use crate::connections::target::ConnectionError;
-use crate::journal::early_records::EarlyRecords;
+use crate::journal::early_records::{Announcement, EarlyRecords};
 use crate::options::PostgresOptions;
 use crate::server::{Server, TIMEOUT};
 
@@ -29,7 +30,7 @@ const LOCK_TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum BeginMode {
     Immediate,
-    /// [With the first statement](crate::branch::deferred_begin), unless the branch writes an early record. Requires a shared journal.
+    /// [With the first statement](crate::branch::deferred_begin), if the connection supports that. Requires a shared journal.
     Deferred,
 }
 
@@ -41,6 +42,7 @@ pub(crate) struct Sessions<D: Driver> {
     operations: Pool<D>,
     prepared_watch: PreparedWatch,
     early_records: EarlyRecords,
+    piggybacks: PiggybackQueue,
     /// Connections that confirm and cancel reservations. Sharing the operations' pool could deadlock: all operations may wait for rows that
     /// only a decision releases.
     decisions: Pool<D>,
@@ -79,6 +81,7 @@ impl<D: Driver> Sessions<D> {
             operations,
             prepared_watch: PreparedWatch::default(),
             early_records,
+            piggybacks: PiggybackQueue::default(),
             settings: SessionSettings {
                 lock_timeout: options.lock_timeout,
                 idle_timeout: options.idle_timeout,
@@ -129,6 +132,11 @@ impl<D: Driver> Sessions<D> {
 
     pub(crate) fn decision_queue(&self) -> &DecisionQueue {
         &self.decision_queue
+    }
+
+    /// The statements that deferred `begin`s carry. None while branches queue for connections, because a new branch then begins late.
+    pub(super) fn piggybacks(&self) -> Option<&PiggybackQueue> {
+        (!self.operations.has_waiters()).then_some(&self.piggybacks)
     }
 
     /// Runs [`Pool::check_login`] on all pools that transactions need.
@@ -190,22 +198,7 @@ impl<D: Driver> Sessions<D> {
             }
             let start = self.start(lease, self.settings, transaction);
             let call = self.branches.call(transaction, start.application.clone());
-            let names = &self.server.names;
-            let beginning = async {
-                match announcement.take() {
-                    Some(announcement) => {
-                        start
-                            .begin_with_record(names, &self.early_records, announcement)
-                            .await
-                    }
-                    None if mode == BeginMode::Deferred => start.defer(names.lock_key(transaction)).await,
-                    None => {
-                        start
-                            .begin(self.shares_journal().then(|| names.lock_key(transaction)))
-                            .await
-                    }
-                }
-            };
+            let beginning = self.begin_branch(start, announcement.take(), mode);
             match timeout_at(deadline, beginning)
                 .await
                 .map_err(|_| self.begin_timeout_error())?
@@ -218,6 +211,30 @@ impl<D: Driver> Sessions<D> {
                 // The server has closed the connection while it was idle, so the transaction has not begun.
                 Err(Failure::Unavailable(_)) if was_idle => call.finish(None),
                 Err(failure) => return Err(failure.into()),
+            }
+        }
+    }
+
+    /// None if another process holds the branch's lock.
+    async fn begin_branch(
+        &self,
+        start: SessionStart<D>,
+        announcement: Option<Announcement>,
+        mode: BeginMode,
+    ) -> Result<Option<Session<D>>, Failure> {
+        let (names, records) = (&self.server.names, &self.early_records);
+        match (
+            start.preludes().filter(|_| mode == BeginMode::Deferred),
+            announcement,
+        ) {
+            (Some(sender), announcement) => {
+                let deferred = start.defer(&sender, names, records, announcement, &self.piggybacks);
+                deferred.await.map(Some)
+            }
+            (None, Some(announcement)) => start.begin_with_record(names, records, announcement).await,
+            (None, None) => {
+                let lock = self.shares_journal().then(|| names.lock_key(start.transaction));
+                start.begin(lock).await
             }
         }
     }

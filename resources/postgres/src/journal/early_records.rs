@@ -40,14 +40,23 @@ pub(crate) struct Announcement {
     pub(crate) record: Bytes,
 }
 
-/// A written record without a promise. Dropping it schedules its deletion.
+/// A record without a promise. Dropping it pauses speculation, and schedules its deletion if its position is known.
 pub(crate) struct EarlyRecord {
     records: EarlyRecords,
     transaction: TransactionId,
     request: RequestHash,
-    written: Instant,
-    /// None once a promise has claimed the record.
-    witness: Option<Witness>,
+    /// A time before the server has written the record.
+    since: Instant,
+    state: RecordState,
+}
+
+#[derive(Clone, Copy)]
+enum RecordState {
+    /// The server has not replied. Without a reply the record may stay until its id is closed.
+    Sent(Generation),
+    Written(Witness),
+    /// The journal has refused the record, or a promise has claimed it.
+    Released,
 }
 
 impl EarlyRecords {
@@ -65,25 +74,19 @@ impl EarlyRecords {
             .take_if(|one| one.transaction == transaction)
     }
 
-    /// Tracks a record that the server has written at this position, no earlier than `written`.
-    pub(crate) fn track(
-        &self,
-        announcement: &Announcement,
-        position: Position,
-        written: Instant,
-    ) -> EarlyRecord {
-        let generation = announcement.generation;
+    /// Tracks a record that is about to be sent.
+    pub(crate) fn track(&self, announcement: &Announcement) -> EarlyRecord {
         EarlyRecord {
             records: self.clone(),
             transaction: announcement.transaction,
             request: announcement.request,
-            written,
-            witness: Some(Witness { generation, position }),
+            since: Instant::now(),
+            state: RecordState::Sent(announcement.generation),
         }
     }
 
     /// Pauses until the next clean-up.
-    pub(crate) fn pause(&self) {
+    fn pause(&self) {
         let mut state = self.state();
         state.paused_for = state.paused_for.max(1);
     }
@@ -120,19 +123,40 @@ impl EarlyRecords {
 }
 
 impl EarlyRecord {
-    /// Keeps the record for a promise, and returns its position. None if it is too old, or describes another request with the same id
-    /// (R12).
+    /// Records the server's reply: the position as text, or None if the journal has refused the record.
+    pub(crate) fn note_reply(&mut self, position: Option<&str>) {
+        let position = position.and_then(|text| text.parse().ok()).map(Position);
+        self.state = match (self.state, position) {
+            (RecordState::Sent(generation), Some(position)) => {
+                RecordState::Written(Witness { generation, position })
+            }
+            (RecordState::Sent(_), None) => RecordState::Released,
+            (state @ (RecordState::Written(_) | RecordState::Released), _) => state,
+        };
+    }
+
+    /// Keeps the record for a promise, and returns its position. None if it was refused, is too old, or describes another request with the
+    /// same id (R12).
     pub(crate) fn claim(mut self, request: RequestHash) -> Option<Witness> {
-        self.witness
-            .take_if(|_| self.request == request && self.written.elapsed() <= MAX_AGE)
+        match self.state {
+            RecordState::Written(witness) if self.request == request && self.since.elapsed() <= MAX_AGE => {
+                self.state = RecordState::Released;
+                Some(witness)
+            }
+            RecordState::Sent(_) | RecordState::Written(_) | RecordState::Released => None,
+        }
     }
 }
 
 impl Drop for EarlyRecord {
     fn drop(&mut self) {
-        if let Some(witness) = self.witness {
-            self.records.pause();
-            self.records.state().unused.push((self.transaction, witness));
+        match self.state {
+            RecordState::Sent(_) => self.records.pause(),
+            RecordState::Written(witness) => {
+                self.records.pause();
+                self.records.state().unused.push((self.transaction, witness));
+            }
+            RecordState::Released => {}
         }
     }
 }

@@ -11,6 +11,7 @@ use postgres_protocol::message::frontend;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 
 use crate::connections::driver::BoxError;
+use crate::connections::error_fields::error_field;
 
 /// Minimum buffer for a read.
 const READ_BYTES: usize = 16 << 10;
@@ -161,12 +162,7 @@ impl Replication {
 
 /// The server's message, detail and hint.
 fn refusal(content: &[u8]) -> BoxError {
-    let field = |tag: u8| {
-        let mut fields = content.split(|byte| *byte == 0);
-        let found = fields.find_map(|field| field.strip_prefix(&[tag]));
-        found.map(|text| String::from_utf8_lossy(text).into_owned())
-    };
-    let parts = [field(b'M'), field(b'D'), field(b'H')];
+    let parts = [b'M', b'D', b'H'].map(|tag| error_field(content, tag));
     parts.into_iter().flatten().collect::<Vec<_>>().join(". ").into()
 }
 

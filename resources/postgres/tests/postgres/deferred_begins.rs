@@ -2,32 +2,27 @@
 //!
 //! A cancel request can fail a `begin` only within microseconds, so a proxy causes the failure instead.
 
-use std::io;
 use std::pin::pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Arc, Mutex};
 
-use futures::future::{join, pending};
+use futures::future::join;
 use futures::{FutureExt as _, SinkExt as _};
 use local_processes::PostgresServer;
 use serde::{Deserialize, Serialize};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, copy};
-use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{OnceCell, watch};
+use tokio::sync::OnceCell;
 use tokio_postgres::Statement;
 use unanimo_core::RequestHash;
-use unanimo_participant::shared_journal::{Promise, SharedJournal};
+use unanimo_participant::shared_journal::{Lookup, Promise, SharedJournal};
 use unanimo_participant::{Bytes, Preparation, ResourceError, ResourceManager as _};
 use unanimo_postgres::{BoxError, Postgres, PostgresOptions, Sql, Vote};
 
+use crate::faulty_proxy::{CUT, through_proxy};
 use crate::support::{World, commit, fresh_folder, journal_of, transaction};
 
 /// The statement's name in the `Bind` of a deferred `begin`, and the start of an immediate one.
 const DEFERRED: &[u8] = b"unanimo_begin\0\0\0\0\0\0\0";
 const IMMEDIATE: &[u8] = b"begin; execute unanimo_";
-
-/// After forwarding this text, the proxy closes only the client's side of the connection.
-const CUT: &str = "; select 'cut', pg_sleep(3600)";
 
 const TAKE: &str = "insert into seats (traveller) values ($1)";
 
@@ -134,6 +129,12 @@ impl Service {
         self.state.runs.load(Ordering::Relaxed)
     }
 
+    /// Makes the branch write an early record, unless speculation is paused.
+    fn announce(&self, number: u64) {
+        self.journal
+            .announce(transaction(number), RequestHash::NONE, &|| "early".into());
+    }
+
     async fn run(&self, number: u64, shape: Shape) -> Result<Preparation, ResourceError> {
         let operation = serde_json::to_vec(&shape).unwrap().into();
         self.postgres.prepare(transaction(number), operation).await
@@ -164,68 +165,6 @@ async fn count_inserts(world: &World) -> i64 {
     world.client.query_one(read, &[]).await.unwrap().get(0)
 }
 
-/// The faults of a proxy.
-#[derive(Default)]
-struct Faults {
-    /// The texts whose first byte is corrupted.
-    corrupted: Mutex<Vec<&'static [u8]>>,
-    /// After a change, each open connection is closed at its next request.
-    resets: watch::Sender<()>,
-}
-
-/// Options that connect through a proxy.
-async fn through_proxy(world: &World) -> (PostgresOptions, Arc<Faults>) {
-    let server = world.url.split(['@', '/']).nth(3).unwrap().to_owned();
-    let (proxy, mut options) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), world.options());
-    options.url = world
-        .url
-        .replace(&server, &proxy.local_addr().unwrap().to_string());
-    let faults = Arc::<Faults>::default();
-    let shared = Arc::clone(&faults);
-    tokio::spawn(async move {
-        while let Ok((client, _)) = proxy.accept().await {
-            tokio::spawn(forward(client, server.clone(), Arc::clone(&shared)));
-        }
-    });
-    (options, faults)
-}
-
-async fn forward(mut client: TcpStream, server: String, faults: Arc<Faults>) -> io::Result<()> {
-    let resets = faults.resets.subscribe();
-    let mut server = TcpStream::connect(server).await?;
-    let ((mut requests, mut to_client), (mut replies, mut to_server)) = (client.split(), server.split());
-    let forwarding = async {
-        let mut buffer = vec![0; 64 * 1024];
-        while let length @ 1.. = requests.read(&mut buffer).await? {
-            if resets.has_changed().unwrap() {
-                break;
-            }
-            let bytes = &mut buffer[..length];
-            let find =
-                |bytes: &[u8], text: &[u8]| bytes.windows(text.len()).position(|window| window == text);
-            for text in faults.corrupted.lock().unwrap().iter() {
-                if let Some(at) = find(bytes, text) {
-                    bytes[at] = b'x';
-                }
-            }
-            to_server.write_all(bytes).await?;
-            if find(bytes, CUT.as_bytes()).is_some() {
-                return Ok(true);
-            }
-        }
-        io::Result::Ok(false)
-    };
-    let is_cut = tokio::select! {
-        is_cut = forwarding => is_cut?,
-        copied = copy(&mut replies, &mut to_client) => copied.map(|_| false)?,
-    };
-    drop(client);
-    if is_cut {
-        pending::<()>().await;
-    }
-    Ok(())
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_kind_of_first_statement_carries_the_begin_with_and_without_tls() {
     let server = PostgresServer::start(&fresh_folder(), &[("max_prepared_transactions", "20")]).unwrap();
@@ -251,6 +190,9 @@ async fn every_kind_of_first_statement_carries_the_begin_with_and_without_tls() 
         options.url += &format!("&sslmode={mode}");
         let service = Service::start(options).await;
         for (number, shape) in (first..).zip(TAKING.iter().flat_map(|shape| [*shape; 2])) {
+            if number % 2 == 1 {
+                service.announce(number);
+            }
             service.book(number, shape).await;
         }
         assert_eq!(service.runs(), 10);
@@ -270,9 +212,7 @@ async fn no_statement_runs_after_a_failed_begin() {
         *faults.corrupted.lock().unwrap() = vec![DEFERRED, IMMEDIATE];
         // An early record has a `begin` of its own. Its failure pauses speculation, so it comes last.
         if number == 4 {
-            service
-                .journal
-                .announce(transaction(number), RequestHash::NONE, &|| "early".into());
+            service.announce(number);
         }
         let error = service.run(number, shape).await.unwrap_err();
         assert!(error.to_string().contains("syntax error"), "{error}");
@@ -280,6 +220,28 @@ async fn no_statement_runs_after_a_failed_begin() {
         faults.corrupted.lock().unwrap().clear();
         service.postgres.abort(transaction(number), None).await.unwrap();
     }
+}
+
+#[tokio::test]
+async fn the_clean_up_deletes_a_deferred_record_of_an_operation_without_statements() {
+    let world = World::new("deferred_record").await;
+    let (options, faults) = through_proxy(&world).await;
+    let service = Service::start(options).await;
+    // Fails a record that is not deferred.
+    faults
+        .corrupted
+        .lock()
+        .unwrap()
+        .push(b"begin isolation level read committed; set local");
+    service.announce(1);
+    service.run(1, Shape::Silent).await.unwrap();
+    let found = service.journal.find(transaction(1)).await.unwrap();
+    assert!(matches!(found, Lookup::Unprepared { .. }), "{found:?}");
+    service.journal.open_promises().await.unwrap();
+    assert_eq!(
+        service.journal.find(transaction(1)).await.unwrap(),
+        Lookup::Nothing
+    );
 }
 
 #[tokio::test]

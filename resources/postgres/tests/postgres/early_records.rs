@@ -68,7 +68,7 @@ impl Service {
 }
 
 /// Stops the clock, so that records do not age on a busy machine. A blocking task keeps tokio from advancing it, until the guard is dropped.
-fn freeze_clock() -> mpsc::Sender<()> {
+pub(crate) fn freeze_clock() -> mpsc::Sender<()> {
     let (guard, dropped) = mpsc::channel();
     tokio::task::spawn_blocking(move || dropped.recv_timeout(5 * TIMEOUT));
     pause();
@@ -76,7 +76,7 @@ fn freeze_clock() -> mpsc::Sender<()> {
 }
 
 /// Polls a condition without a timer, because the clock is frozen.
-async fn wait_until(world: &World, condition: &str) {
+pub(crate) async fn wait_until(world: &World, condition: &str) {
     let begun = std::time::Instant::now();
     while !world
         .client

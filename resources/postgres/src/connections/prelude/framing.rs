@@ -4,14 +4,16 @@ use std::io;
 
 use bytes::{Buf as _, BytesMut};
 use postgres_protocol::message::backend::{
-    BIND_COMPLETE_TAG, CLOSE_COMPLETE_TAG, COMMAND_COMPLETE_TAG, ERROR_RESPONSE_TAG, NOTICE_RESPONSE_TAG,
-    NOTIFICATION_RESPONSE_TAG, PARAMETER_STATUS_TAG, PARSE_COMPLETE_TAG, READY_FOR_QUERY_TAG,
+    BIND_COMPLETE_TAG, CLOSE_COMPLETE_TAG, COMMAND_COMPLETE_TAG, DATA_ROW_TAG, ERROR_RESPONSE_TAG,
+    NOTICE_RESPONSE_TAG, NOTIFICATION_RESPONSE_TAG, PARAMETER_STATUS_TAG, PARSE_COMPLETE_TAG,
+    READY_FOR_QUERY_TAG,
 };
 use postgres_protocol::message::frontend;
 use tokio::sync::oneshot;
 use tokio_postgres::error::SqlState;
 
 use super::{PreludeResult, QueuedPrelude};
+use crate::connections::error_fields::error_field;
 
 const QUERY_TAG: u8 = b'Q';
 const SYNC_TAG: u8 = b'S';
@@ -47,6 +49,9 @@ enum State {
 
 struct InFlight {
     result: oneshot::Sender<PreludeResult>,
+    value: Option<String>,
+    /// Reports the success of a piggybacked statement, which runs first.
+    piggyback: Option<oneshot::Sender<()>>,
     /// Whether the request behind the prelude is a simple query, which has no `Sync`.
     lacks_sync: bool,
 }
@@ -66,15 +71,23 @@ impl Framing {
     /// Queues the driver's requests, which consist of whole messages, and returns the number of bytes taken. With a prelude, that is only
     /// the first request.
     pub(super) fn write(&mut self, prelude: Option<QueuedPrelude>, requests: &[u8]) -> io::Result<usize> {
-        let Some(prelude) = prelude.filter(|_| requests.first() != Some(&TERMINATE_TAG)) else {
+        let Some(QueuedPrelude { prelude, result }) =
+            prelude.filter(|_| requests.first() != Some(&TERMINATE_TAG))
+        else {
             self.outbound.extend_from_slice(requests);
             return Ok(requests.len());
         };
         let (length, last_tag) = first_request(requests).ok_or_else(|| violation("an incomplete request"))?;
+        let piggyback = prelude.piggybacks.and_then(|queue| queue.take());
+        if let Some(piggyback) = &piggyback {
+            self.outbound.extend_from_slice(&piggyback.messages);
+        }
         self.outbound.extend_from_slice(&prelude.messages);
         self.outbound.extend_from_slice(&requests[..length]);
         self.state = State::Sent(InFlight {
-            result: prelude.result,
+            result,
+            value: None,
+            piggyback: piggyback.map(|piggyback| piggyback.succeeded),
             lacks_sync: last_tag == QUERY_TAG,
         });
         Ok(length)
@@ -109,10 +122,21 @@ impl Framing {
             (state, NOTICE_RESPONSE_TAG | NOTIFICATION_RESPONSE_TAG | PARAMETER_STATUS_TAG)
             | (state @ State::Sent(_), CLOSE_COMPLETE_TAG | READY_FOR_QUERY_TAG)
             | (state @ State::Failed, ERROR_RESPONSE_TAG) => (state, Route::Deliver),
-            (State::Sent(prelude) | State::Running(prelude), PARSE_COMPLETE_TAG | BIND_COMPLETE_TAG)
-            | (State::Running(prelude), COMMAND_COMPLETE_TAG) => (State::Running(prelude), Route::Discard),
+            (State::Sent(prelude) | State::Running(prelude), PARSE_COMPLETE_TAG | BIND_COMPLETE_TAG) => {
+                (State::Running(prelude), Route::Discard)
+            }
+            (State::Running(mut prelude), DATA_ROW_TAG) => {
+                prelude.value = Some(only_column(body).ok_or_else(|| violation("an unexpected row"))?);
+                (State::Running(prelude), Route::Discard)
+            }
+            (State::Running(mut prelude), COMMAND_COMPLETE_TAG) => {
+                if let Some(succeeded) = prelude.piggyback.take() {
+                    let _ = succeeded.send(());
+                }
+                (State::Running(prelude), Route::Discard)
+            }
             (State::Running(prelude), CLOSE_COMPLETE_TAG) => {
-                let _ = prelude.result.send(Ok(()));
+                let _ = prelude.result.send(Ok(prelude.value));
                 (State::Idle, Route::Discard)
             }
             // The server skips the driver's request, so the driver takes the error as the reply to it.
@@ -120,7 +144,8 @@ impl Framing {
                 if prelude.lacks_sync {
                     frontend::sync(&mut self.outbound);
                 }
-                let _ = prelude.result.send(Err(sql_state(body)));
+                let code = error_field(body, b'C').unwrap_or_default();
+                let _ = prelude.result.send(Err(SqlState::from_code(&code)));
                 (State::Failed, Route::Deliver)
             }
             (State::Failed, READY_FOR_QUERY_TAG) if body == IN_FAILED_TRANSACTION => {
@@ -161,11 +186,11 @@ fn first_request(requests: &[u8]) -> Option<(usize, u8)> {
     }
 }
 
-/// The code of an `ErrorResponse`.
-fn sql_state(error: &[u8]) -> SqlState {
-    let mut fields = error.split(|byte| *byte == 0);
-    let code = fields.find_map(|field| field.strip_prefix(b"C"));
-    SqlState::from_code(&String::from_utf8_lossy(code.unwrap_or_default()))
+/// The text in a `DataRow`. None unless it has exactly one column, which is not null.
+fn only_column(row: &[u8]) -> Option<String> {
+    let (length, text) = row.strip_prefix(&[0, 1])?.split_first_chunk()?;
+    let is_whole = u32::from_be_bytes(*length) as usize == text.len();
+    is_whole.then(|| String::from_utf8_lossy(text).into_owned())
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@
 
 mod connector;
 mod framing;
+mod piggyback;
 mod stream;
 
 use std::io;
@@ -17,21 +18,26 @@ use tokio::sync::{mpsc, oneshot};
 use tokio_postgres::error::SqlState;
 
 pub(crate) use connector::PreludeConnector;
+pub(crate) use piggyback::PiggybackQueue;
 
-/// The name of the unnamed portal.
+/// The name of the unnamed portal, and of the unnamed statement.
 const UNNAMED: &str = "";
 
-/// Whether the statements of a prelude have succeeded.
-pub(crate) type PreludeResult = Result<(), SqlState>;
+/// The value that the statements of a prelude have returned, if any, or their error.
+pub(crate) type PreludeResult = Result<Option<String>, SqlState>;
 
-/// Statements that return no rows, encoded for the server. The first one has to begin a transaction block.
+/// Statements that return at most one value in all, encoded for the server. The last ones have to run in a transaction block that they
+/// leave open.
 #[derive(Default)]
-pub(crate) struct Prelude(BytesMut);
+pub(crate) struct Prelude {
+    messages: BytesMut,
+    piggybacks: Option<PiggybackQueue>,
+}
 
 impl Prelude {
     /// Prepares a statement in the session. Unlike SQL's `PREPARE`, it accepts `begin`.
     pub(crate) fn prepare(&mut self, name: &str, sql: &str) -> io::Result<()> {
-        frontend::parse(name, sql, [], &mut self.0)
+        frontend::parse(name, sql, [], &mut self.messages)
     }
 
     /// Executes a prepared statement, with parameters in the text format.
@@ -40,15 +46,23 @@ impl Prelude {
             out.put_slice(parameter.as_bytes());
             Ok(IsNull::No)
         };
-        frontend::bind(UNNAMED, name, [], parameters, write, [], &mut self.0)
+        frontend::bind(UNNAMED, name, [], parameters, write, [], &mut self.messages)
             .map_err(|_| io::Error::other(format!("cannot encode the parameters of {name}")))?;
-        frontend::execute(UNNAMED, 0, &mut self.0)
+        frontend::execute(UNNAMED, 0, &mut self.messages)
+    }
+
+    /// Lets a statement from this queue precede the prelude.
+    pub(crate) fn carrying(self, queue: &PiggybackQueue) -> Self {
+        Self {
+            piggybacks: Some(queue.clone()),
+            ..self
+        }
     }
 }
 
 /// A prelude that waits for the driver's next request.
 struct QueuedPrelude {
-    messages: BytesMut,
+    prelude: Prelude,
     result: oneshot::Sender<PreludeResult>,
 }
 
@@ -61,12 +75,12 @@ impl PreludeSender {
     /// Queues a prelude, and returns the receiver of its result, which fails if the connection is lost.
     ///
     /// The connection must have no earlier prelude, and no unanswered request other than the `Close` of a dropped statement.
-    pub(crate) fn send(&self, prelude: Prelude) -> io::Result<oneshot::Receiver<PreludeResult>> {
-        let (mut messages, (result, receiver)) = (prelude.0, oneshot::channel());
+    pub(crate) fn send(&self, mut prelude: Prelude) -> io::Result<oneshot::Receiver<PreludeResult>> {
+        let (result, receiver) = oneshot::channel();
         // Its reply marks the end of the prelude. A `CommandComplete` would not, because a cancel request can still fail the statement.
-        frontend::close(b'P', UNNAMED, &mut messages)?;
+        frontend::close(b'P', UNNAMED, &mut prelude.messages)?;
         // The receiver reports a lost connection.
-        let _ = self.0.send(QueuedPrelude { messages, result });
+        let _ = self.0.send(QueuedPrelude { prelude, result });
         Ok(receiver)
     }
 }

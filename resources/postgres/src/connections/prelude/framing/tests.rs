@@ -1,6 +1,7 @@
 //! Transcripts of the server's replies. Each is delivered in pieces of every size.
 
 use super::*;
+use crate::connections::prelude::{PiggybackQueue, Prelude};
 
 const PRELUDE: &[u8] = b"<prelude>";
 
@@ -14,8 +15,12 @@ fn messages(words: &str) -> Vec<u8> {
 }
 
 fn queue() -> (Option<QueuedPrelude>, oneshot::Receiver<PreludeResult>) {
-    let (messages, (result, receiver)) = (PRELUDE.into(), oneshot::channel());
-    (Some(QueuedPrelude { messages, result }), receiver)
+    let prelude = Prelude {
+        messages: PRELUDE.into(),
+        piggybacks: None,
+    };
+    let (result, receiver) = oneshot::channel();
+    (Some(QueuedPrelude { prelude, result }), receiver)
 }
 
 /// What a transcript has caused.
@@ -70,12 +75,41 @@ fn the_driver_gets_all_replies_but_those_of_the_prelude() {
         ),
     ] {
         let expected = Outcome {
-            result: Some(Ok(())),
+            result: Some(Ok(None)),
             delivered: messages(delivered),
             sent: Vec::new(),
             is_closed: false,
         };
         assert_eq!(outcome("B E S", replies), expected, "{replies}");
+    }
+}
+
+#[test]
+fn the_result_has_the_value_of_the_prelude() {
+    let outcome = outcome("B E S", "2 C 2 D\0\x01\0\0\0\x0242 C 2 C 3 2 Drow C ZT");
+    assert_eq!(outcome.result, Some(Ok(Some("42".to_owned()))));
+    assert_eq!(outcome.delivered, messages("2 Drow C ZT"));
+}
+
+#[tokio::test]
+async fn a_piggyback_runs_first_and_has_a_result_of_its_own() {
+    for (replies, has_succeeded) in [
+        ("1 2 C 2 C 3", true),
+        ("1 2 C 2 C 2 Elocked", true),
+        ("1 2 Emissing", false),
+    ] {
+        let (piggybacks, mut framing) = (PiggybackQueue::default(), Framing::default());
+        let carrier = queue().0.map(|queued| QueuedPrelude {
+            prelude: queued.prelude.carrying(&piggybacks),
+            ..queued
+        });
+        let writing = async { framing.write(carrier, &messages("S")).unwrap() };
+        let (reply, _) = tokio::join!(biased; piggybacks.offer("piggyback"), writing);
+        let sent = String::from_utf8_lossy(&framing.outbound);
+        assert!(sent.find("piggyback").unwrap() < sent.find("<prelude>").unwrap());
+        framing.inbound.extend_from_slice(&messages(replies));
+        while !framing.read(usize::MAX).unwrap().is_empty() {}
+        assert_eq!(reply.unwrap().await.is_ok(), has_succeeded, "{replies}");
     }
 }
 
@@ -102,7 +136,7 @@ fn a_failed_prelude_leaves_a_failed_transaction_or_closes_the_connection() {
 
 #[test]
 fn an_unexpected_reply_closes_the_connection() {
-    for replies in ["C ZI", "2 C ZT", "2 Trow"] {
+    for replies in ["C ZI", "2 C ZT", "2 Trow", "2 Drow", "2 D\0\x01\0\0\0\x0342"] {
         let outcome = outcome("B E S", replies);
         assert_eq!((outcome.result, outcome.is_closed), (None, true), "{replies}");
     }
