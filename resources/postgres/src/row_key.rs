@@ -17,9 +17,9 @@ pub(crate) const HAS_BUCKETS: &str =
 pub(crate) const ADD_BUCKETS: &str = "begin; set local lock_timeout = '1s'; alter table unanimo_participants \
      add bucket bigint not null default 0, drop constraint unanimo_participants_pkey, add primary key (participant, bucket); commit";
 
-/// Disables sequential scans and JIT. A prepared statement that was planned while the table was small would scan all versions of the row. The
-/// server ignores a new index until older transactions have ended, and the cost of a disabled scan would then trigger JIT compilation for
-/// every statement.
+/// Disables sequential scans and JIT. A prepared statement that was planned while the table was small would scan all versions of the row.
+/// The server ignores a new index until older transactions have ended, and the cost of a disabled scan would then trigger JIT compilation
+/// for every statement.
 pub(crate) const INDEX_SETTINGS: [&str; 2] = ["enable_seqscan = off", "jit = off"];
 
 /// The statements that apply [`INDEX_SETTINGS`].

@@ -1,5 +1,5 @@
 //! The participant's own statements: commits, aborts and recovery. They have their own connections, because all connections of operations
-//! may wait for locks that only a commit or an abort releases.
+//! may wait for locks that only a commit or an abort releases. A piggybacked commit falls back on them.
 
 use std::sync::Arc;
 use std::time::Duration;

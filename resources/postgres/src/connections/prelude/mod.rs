@@ -1,8 +1,8 @@
 //! Statements that share the round trip of the driver's next request, such as a `begin` before an operation's first statement.
 //!
-//! After an error in the extended protocol the server discards all messages until a `Sync`. A prelude has no `Sync`, so the request runs only
-//! if the whole prelude has succeeded. `tokio-postgres` ends each of its requests with a `Sync`, so a wrapper of its [`stream`] inserts
-//! the prelude, and removes the prelude's replies.
+//! After an error in the extended protocol the server discards all messages until a `Sync`. A prelude has no `Sync`, so the request runs
+//! only if the whole prelude has succeeded. `tokio-postgres` ends each of its requests with a `Sync`, so a wrapper of its [`stream`]
+//! inserts the prelude, and removes the prelude's replies.
 
 mod connector;
 mod framing;
