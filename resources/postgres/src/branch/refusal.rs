@@ -1,6 +1,7 @@
 //! Ends the SQL transaction of a branch that votes No or `ReadOnly`.
 
 use tokio::time::timeout;
+use unanimo_core::BUSY;
 use unanimo_participant::shared_journal::Promise;
 use unanimo_participant::{Preparation, ResourceError};
 
@@ -58,4 +59,9 @@ pub(crate) async fn end_reading<D: Driver>(
 
 pub(crate) fn no(reason: String) -> Preparation {
     Preparation::No { reason }
+}
+
+/// The vote of a branch that has got no connection.
+pub(crate) fn pool_exhausted() -> Preparation {
+    no(format!("{BUSY} all database connections are in use"))
 }

@@ -17,7 +17,7 @@ use crate::branch::branches::{Branch, Branches, Call};
 use crate::branch::deferred_begin::BeginFailure;
 use crate::branch::lock_holders::lock_holders;
 use crate::branch::operation::VoteResult;
-use crate::branch::refusal::{end_reading, no, refuse};
+use crate::branch::refusal::{end_reading, no, pool_exhausted, refuse};
 use crate::branch::session::{PromiseResult, ROLLBACK_GRACE, Session};
 use crate::checks::bindings::Bindings;
 use crate::checks::failover::FailoverCheck;
@@ -493,10 +493,6 @@ impl<D: Driver> Database<D> {
         })
         .await
     }
-}
-
-fn pool_exhausted() -> Preparation {
-    no(format!("{BUSY} all database connections are in use"))
 }
 
 /// Sweeps until the database is dropped.

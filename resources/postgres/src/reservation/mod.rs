@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use serde::de::DeserializeOwned;
 use tokio::time::timeout_at;
-use unanimo_core::{BUSY, HoldId, Vote, holds_of};
+use unanimo_core::{HoldId, Vote, holds_of};
 use unanimo_participant::shared_journal::SharedJournal;
 use unanimo_participant::{
     BindingTable, Bytes, Durable, LockHolder, Preparation, ResourceError, ResourceManager, Settlement,
@@ -17,7 +17,7 @@ use unanimo_participant::{
 };
 
 use crate::branch::branches::Branch;
-use crate::branch::refusal::{end_reading, no, refuse};
+use crate::branch::refusal::{end_reading, no, pool_exhausted, refuse};
 use crate::connections::connection::column;
 use crate::connections::driver::{BoxError, Driver};
 use crate::connections::failure::Failure;
@@ -191,7 +191,7 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
             .sessions()
             .begin(transaction, deadline, BeginMode::Immediate);
         let Some((mut session, call)) = begun.await? else {
-            return Ok(no(format!("{BUSY} all database connections are in use")));
+            return Ok(pool_exhausted());
         };
         let reserving = async {
             match &request {
