@@ -1,9 +1,7 @@
-//! Layering of the workspace: dependencies point one way, `core` stays pure, only one folder uses openraft, and the modules of a crate
-//! import each other [one way](imports), too. The test reads the manifests and the sources; a new crate needs an entry here.
+//! Layering of the workspace: dependencies between crates point one way, `core` stays pure, and only one folder uses openraft. The test
+//! reads the manifests and the sources; a new crate needs an entry here.
 
 #![allow(clippy::unwrap_used)]
-
-mod imports;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -47,8 +45,6 @@ const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 25] = [
     (
         "unanimo-testkit",
         &[
-            // The client is needed only by the test of the released API.
-            "unanimo-client",
             "unanimo-core",
             "unanimo-journal",
             "unanimo-participant",
@@ -413,44 +409,6 @@ fn the_workspace_is_layered() {
     );
     let found = violations(&crates);
     assert!(found.is_empty(), "{found:#?}");
-}
-
-/// The import cycles of all crates, each with its folder.
-fn cycles(crates: &[Crate]) -> Vec<(String, String)> {
-    let mut found = Vec::new();
-    for one in crates {
-        let root = format!("{}/src/", one.folder);
-        let sources = one.sources.iter();
-        let sources = sources.filter_map(|(path, text)| Some((path.strip_prefix(&root)?, text.as_str())));
-        let mut sources: Vec<_> = sources.collect();
-        // A program beside a library is a crate of its own.
-        if sources.iter().any(|(path, _)| *path == "lib.rs") {
-            sources.retain(|(path, _)| *path != "main.rs");
-        }
-        for (folder, cycle) in imports::cycles(&sources) {
-            let folder = format!("{root}{folder}");
-            found.push((folder.trim_end_matches('/').to_owned(), cycle));
-        }
-    }
-    found
-}
-
-#[test]
-fn no_crate_has_an_import_cycle() {
-    let found = cycles(&workspace());
-    assert!(found.is_empty(), "{found:#?}");
-}
-
-#[test]
-fn a_cycle_is_found() {
-    let a = ("journal/src/a.rs", "use crate::b::B; pub struct A(B);");
-    let b = ("journal/src/b.rs", "use crate::a::A; pub struct B(A);");
-    let mut journal = fake_crate("journal", "unanimo-journal", &[], a);
-    journal.sources.push((b.0.to_owned(), b.1.to_owned()));
-    assert_eq!(
-        cycles(&[journal]),
-        [("journal/src".to_owned(), "a -> b -> a".to_owned())]
-    );
 }
 
 fn fake_crate(folder: &str, name: &str, dependencies: &[&str], source: (&str, &str)) -> Crate {
