@@ -9,7 +9,7 @@ use unanimo_proto::v1::{self, get_status_reply::Role, participant_status::Health
 use super::counts::format_count;
 
 /// Protections, each with the lowest level that provides it.
-const PROTECTIONS: [(Level, &str); 6] = [
+const PROTECTIONS: &[(Level, &str)] = &[
     (
         Level::SETTINGS,
         "one identity and one retention window for the cluster, counted from the decision",
@@ -22,6 +22,7 @@ const PROTECTIONS: [(Level, &str); 6] = [
     (Level::AUDIT, "revoking certificates"),
     (Level::OWNERSHIP, "idempotency keys that belong to clients"),
     (Level::RECOVERY, "accepting the participants of a lost cluster"),
+    (Level::APPLIED, "answers that wait until a commit can be read"),
 ];
 
 pub(super) fn describe(status: &v1::GetStatusReply) -> String {
@@ -214,7 +215,7 @@ mod tests {
                 ..Default::default()
             };
             let text = describe(&status);
-            for (from, name) in PROTECTIONS {
+            for &(from, name) in PROTECTIONS {
                 assert_eq!(text.contains(name), from.0 > level, "{name}: {text}");
             }
             assert_eq!(text.contains("which lacks"), level < Level::HIGHEST.0, "{text}");

@@ -41,6 +41,9 @@ const WITHOUT_OWNERSHIP: &str = "clients that choose the same idempotency key sh
 /// The limitations of a cluster below [`Level::RECOVERY`].
 const WITHOUT_RECOVERY: &str = "the participants of a lost cluster cannot be accepted";
 
+/// The limitations of a cluster below [`Level::APPLIED`].
+const WITHOUT_APPLIED: &str = "a read right after a commit may miss its effects";
+
 /// Why a setting of the cluster was not changed.
 #[derive(Clone, Debug, Error)]
 pub(crate) enum SettingError {
@@ -246,7 +249,8 @@ impl DriverState {
                 Level::SETTINGS => WITHOUT_SHARED_JOURNAL,
                 Level::SHARED_JOURNAL => WITHOUT_AUDIT_TRAIL,
                 Level::AUDIT => WITHOUT_OWNERSHIP,
-                _ => WITHOUT_RECOVERY,
+                Level::OWNERSHIP => WITHOUT_RECOVERY,
+                _ => WITHOUT_APPLIED,
             };
             tracing::warn!(
                 %level, off,

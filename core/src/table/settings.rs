@@ -33,8 +33,10 @@ impl Level {
     /// The cluster may replace lost ones: every leader [checks](crate::coordinator::check_decision) whether an abort could contradict their
     /// decisions.
     pub const RECOVERY: Self = Self(5);
+    /// The answer to an initiator waits until the members have applied the commit.
+    pub const APPLIED: Self = Self(6);
     /// The highest level that this version supports.
-    pub const HIGHEST: Self = Self::RECOVERY;
+    pub const HIGHEST: Self = Self::APPLIED;
 }
 
 impl fmt::Display for Level {
