@@ -146,7 +146,7 @@ const ADAPTER: &[&str] = &[
 const BROKER: &[&str] = &["local-processes", "unanimo-messages"];
 
 /// Folders of top-level crates, which may use all others.
-const TOP_LEVEL_FOLDERS: [&str; 4] = ["examples", "full-stack", "jepsen-style-tests", "bench"];
+const TOP_LEVEL_FOLDERS: [&str; 5] = ["examples", "full-stack", "jepsen-style-tests", "bench", "testing"];
 
 /// The external dependencies of `core`. None of them has a clock, IO or randomness.
 const CORE_DEPENDENCIES: [&str; 4] = ["bytes", "sha2", "smallvec", "thiserror"];
