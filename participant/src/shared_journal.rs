@@ -45,13 +45,6 @@ pub trait SharedJournal: Send + Sync + 'static {
     /// Removes this process from those that share the journal.
     fn leave(&self) -> JournalFuture<'_, ()>;
 
-    /// Announces that the operation of a one-shot transaction runs next, and that [`promise`](Self::promise) follows if it votes Yes. The
-    /// journal may write `record` while it holds the branch's lock, and then ignore the record of that `promise`: either one is valid.
-    /// The default does nothing.
-    fn announce(&self, transaction: TransactionId, request: RequestHash, record: &dyn Fn() -> Bytes) {
-        let _ = (transaction, request, record);
-    }
-
     /// Records the promise, and makes the work of the transaction durable. After an error the outcome is unknown until
     /// [`find`](Self::find) returns it.
     fn promise(

@@ -61,7 +61,6 @@ async fn count_on_postgres(url: &str) -> Result<i64, BoxError> {
     journal.confirm(standing.witness.generation, None).await?;
     for (transaction, change) in changes() {
         let record = Bytes::from_static(&[0; 200]);
-        journal.announce(transaction, RequestHash::NONE, &|| record.clone());
         prepare(&bank, transaction, change).await?;
         let promised = journal.promise(transaction, RequestHash::NONE, record).await?;
         if !matches!(promised, Promise::Yes(_)) {

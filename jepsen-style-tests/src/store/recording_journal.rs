@@ -162,10 +162,6 @@ impl SharedJournal for RecordingJournal {
         self.journal.confirm(generation, identity)
     }
 
-    fn announce(&self, transaction: TransactionId, request: RequestHash, record: &dyn Fn() -> Bytes) {
-        self.journal.announce(transaction, request, record);
-    }
-
     fn leave(&self) -> JournalFuture<'_, ()> {
         self.journal.leave()
     }

@@ -118,10 +118,7 @@ impl<D: Driver> PostgresManager<D> {
             names.row_key = with_setup_timeout(check_row_key(&first.connection)).await??;
         }
         // Creates the service's driver here, so that an unsupported connection string is reported before the first operation.
-        let mut driver = create_driver::<D>(&settings)?;
-        if options.shares_journal && !target.is_pooled {
-            driver.enable_preludes();
-        }
+        let driver = create_driver::<D>(&settings)?;
         let checks_client = target.enable_dead_client_detection(&first).await?;
         // The first connection is not reused, because it lacks dead-client detection: if this machine failed, its session would stay for
         // hours.
@@ -153,8 +150,8 @@ impl<D: Driver> PostgresManager<D> {
     /// without changes counts as `ReadOnly`. An error is a No. A constraint violation is a final No; after a lock conflict, the No's reason
     /// indicates that a retry may succeed.
     ///
-    /// The function is cloned for each operation, with its captured values. It may be cancelled, and run again for the same transaction,
-    /// even in another process at the same time: only its SQL takes effect once.
+    /// The function is cloned for each operation, with its captured values. If its process or its connection fails, it may run again for
+    /// the same transaction: only its SQL takes effect once.
     #[must_use]
     pub fn operation<O, F>(mut self, run: F) -> Self
     where
@@ -221,7 +218,7 @@ impl<D: Driver> PostgresManager<D> {
             };
         }
         self.database
-            .run_repeatable(transaction, |sql| (self.operation)(sql, operation.clone()))
+            .run(transaction, |sql| (self.operation)(sql, operation))
             .await
     }
 }

@@ -20,14 +20,9 @@ pub(crate) const ADD_BUCKETS: &str = "begin; set local lock_timeout = '1s'; alte
 /// Disables sequential scans and JIT. A prepared statement that was planned while the table was small would scan all versions of the row.
 /// The server ignores a new index until older transactions have ended, and the cost of a disabled scan would then trigger JIT compilation
 /// for every statement.
-pub(crate) const INDEX_SETTINGS: [&str; 2] = ["enable_seqscan = off", "jit = off"];
-
-/// The statements that apply [`INDEX_SETTINGS`].
 pub(crate) fn use_index(scope: Scope) -> String {
     let set = scope.command();
-    INDEX_SETTINGS
-        .map(|setting| format!("{set} {setting}"))
-        .join("; ")
+    format!("{set} enable_seqscan = off; {set} jit = off")
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,7 +1,6 @@
 //! The participant's own statements: commits, aborts and recovery. They have their own connections, because all connections of operations
-//! may wait for locks that only a commit or an abort releases. A piggybacked commit falls back on them.
+//! may wait for locks that only a commit or an abort releases.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::error::Elapsed;
@@ -15,7 +14,6 @@ use unanimo_participant::{ResourceError, TransactionId};
 use crate::connections::connection::{Rows, column};
 use crate::connections::driver::{BoxError, Cause, Driver as _};
 use crate::connections::failure::{has_code, is_read_only};
-use crate::connections::pipeline::{Pipeline, Pipelines};
 use crate::connections::pool::{Lease, NoConnection, Pool};
 use crate::connections::sql::{Sql, TokioPostgres};
 use crate::connections::target::ConnectionError;
@@ -47,8 +45,6 @@ pub(crate) struct Server {
     pub(crate) names: Names,
     /// Used only through [`take`](Self::take), which changes the settings of the connections.
     pool: Pool<TokioPostgres>,
-    /// The connections of `pool` that are ending prepared transactions.
-    pipelines: Pipelines,
     /// The connection for [`query`](Self::query).
     for_records: Pool<TokioPostgres>,
     /// The connection for [`send_heartbeat`](Self::send_heartbeat) and [`fence`](Self::fence).
@@ -72,7 +68,6 @@ impl Server {
         Self {
             names,
             pool,
-            pipelines: Pipelines::default(),
             for_records,
             for_heartbeats,
         }
@@ -116,11 +111,14 @@ impl Server {
 
     async fn end(&self, verb: &str, prepared: &str) -> Result<bool, ResourceError> {
         let statement = format!("{verb} prepared {}", literal(prepared));
-        let pipeline = self.pipeline().await?;
-        match timeout(TIMEOUT, pipeline.execute(&statement))
-            .await
-            .map_err(no_answer)?
-        {
+        // The server refuses this statement beside any other, so it runs without the check of `execute_on`.
+        let lease = Self::take(&self.pool).await?;
+        let ending = lease.connection.connection.client.batch_execute(&statement);
+        let ended = timeout(TIMEOUT, ending).await.map_err(no_answer)?;
+        if !ended.as_ref().is_err_and(is_read_only) {
+            lease.release();
+        }
+        match ended {
             Ok(()) => Ok(true),
             Err(error) if has_code(&error, &SqlState::UNDEFINED_OBJECT) => Ok(false),
             Err(error) if has_code(&error, &SqlState::INSUFFICIENT_PRIVILEGE) => {
@@ -133,17 +131,6 @@ impl Server {
             }
             Err(error) => Err(ResourceError::unavailable(error)),
         }
-    }
-
-    /// A connection for ending a prepared transaction. Prefers an idle one, because only separate sessions share a forced write.
-    async fn pipeline(&self) -> Result<Arc<Pipeline>, ResourceError> {
-        // Does not overtake waiting calls, because new decisions would starve a backlog.
-        if self.pool.is_exhausted_without_waiters()
-            && let Some(pipeline) = self.pipelines.join()
-        {
-            return Ok(pipeline);
-        }
-        Ok(self.pipelines.open(Self::take(&self.pool).await?))
     }
 
     /// Whether the transaction's effects are committed.

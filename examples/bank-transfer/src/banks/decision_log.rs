@@ -14,7 +14,7 @@ use unanimo_participant::{
 };
 use unanimo_proto::transport::{Clock as _, SystemClock};
 
-use super::promise_log::{PromiseLog, append};
+use super::promise_log::{PromiseLog, ReceivedOperations, append};
 
 /// Decorator that records each received decision as one line in a file: wall clock in milliseconds, and transaction.
 ///
@@ -32,6 +32,7 @@ struct SharedJournalLogs {
     /// Aborts of unpromised work. They do not count as decisions, because another process may have promised the same branch.
     releases: EventLog,
     refusals: Arc<EventLog>,
+    operations: Arc<ReceivedOperations>,
 }
 
 impl<R> DecisionLog<R> {
@@ -55,6 +56,7 @@ impl<R> DecisionLog<R> {
             promises: Arc::new(EventLog::open(promises)?),
             releases: EventLog::open(releases)?,
             refusals: Arc::new(EventLog::open(refusals)?),
+            operations: Arc::default(),
         });
         Ok(Self { shared, ..self })
     }
@@ -74,6 +76,9 @@ impl<R: ResourceManager> ResourceManager for DecisionLog<R> {
         transaction: TransactionId,
         operation: Bytes,
     ) -> Result<Preparation, ResourceError> {
+        if let Some(shared) = &self.shared {
+            shared.operations.lock().insert(transaction);
+        }
         let prepared = self.inner.prepare(transaction, operation).await?;
         if let (Preparation::No { .. }, Some(shared)) = (&prepared, &self.shared) {
             Self::record(&shared.refusals, transaction);
@@ -141,9 +146,12 @@ impl<R: ResourceManager> ResourceManager for DecisionLog<R> {
     fn shared_journal(&self) -> Option<Arc<dyn SharedJournal>> {
         let inner = self.inner.shared_journal()?;
         let SharedJournalLogs {
-            promises, refusals, ..
+            promises,
+            refusals,
+            operations,
+            ..
         } = self.shared.as_ref()?;
-        Some(Arc::new(PromiseLog::new(inner, promises, refusals)))
+        Some(Arc::new(PromiseLog::new(inner, promises, refusals, operations)))
     }
 }
 
@@ -168,7 +176,6 @@ pub(crate) fn read(file: &Path) -> io::Result<BTreeMap<TransactionId, Timestamp>
 mod tests {
     use std::fs;
 
-    use unanimo_core::RequestHash;
     use unanimo_participant::ParticipantOptions;
 
     use super::*;
@@ -242,7 +249,9 @@ mod tests {
         let [refused, unknown, retried] =
             [1, 2, 3].map(|at| TransactionId::new(Timestamp::from_unix_ms(at), 0));
         log.prepare(refused, Bytes::from("malformed")).await.unwrap();
-        journal.announce(retried, RequestHash::NONE, &Bytes::new);
+        // An operation that is cancelled has no vote.
+        let cancelled = log.prepare(retried, Bytes::from("malformed"));
+        assert!(futures::FutureExt::now_or_never(cancelled).is_none());
         for transaction in [unknown, retried] {
             journal.find(transaction).await.unwrap();
         }

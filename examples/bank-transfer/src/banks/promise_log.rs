@@ -16,8 +16,17 @@ pub(crate) struct PromiseLog {
     inner: Arc<dyn SharedJournal>,
     promises: Arc<EventLog>,
     refusals: Arc<EventLog>,
-    /// The transactions whose operation this process has received.
-    announced: Mutex<BTreeSet<TransactionId>>,
+    operations: Arc<ReceivedOperations>,
+}
+
+/// The transactions whose operation this process has received.
+#[derive(Default)]
+pub(super) struct ReceivedOperations(Mutex<BTreeSet<TransactionId>>);
+
+impl ReceivedOperations {
+    pub(super) fn lock(&self) -> MutexGuard<'_, BTreeSet<TransactionId>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 impl PromiseLog {
@@ -25,17 +34,14 @@ impl PromiseLog {
         inner: Arc<dyn SharedJournal>,
         promises: &Arc<EventLog>,
         refusals: &Arc<EventLog>,
+        operations: &Arc<ReceivedOperations>,
     ) -> Self {
         Self {
             inner,
             promises: Arc::clone(promises),
             refusals: Arc::clone(refusals),
-            announced: Mutex::default(),
+            operations: Arc::clone(operations),
         }
-    }
-
-    fn announced(&self) -> MutexGuard<'_, BTreeSet<TransactionId>> {
-        self.announced.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -75,11 +81,6 @@ impl SharedJournal for PromiseLog {
         self.inner.confirm(generation, identity)
     }
 
-    fn announce(&self, transaction: TransactionId, request: RequestHash, record: &dyn Fn() -> Bytes) {
-        self.announced().insert(transaction);
-        self.inner.announce(transaction, request, record);
-    }
-
     fn leave(&self) -> JournalFuture<'_, ()> {
         self.inner.leave()
     }
@@ -88,7 +89,7 @@ impl SharedJournal for PromiseLog {
         Box::pin(async move {
             let found = self.inner.find(transaction).await?;
             // Without the operation and without a promise, this process can only vote No.
-            if found == Lookup::Nothing && !self.announced().contains(&transaction) {
+            if found == Lookup::Nothing && !self.operations.lock().contains(&transaction) {
                 append(&self.refusals, SystemClock.now(), transaction);
             }
             Ok(found)

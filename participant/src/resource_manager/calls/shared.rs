@@ -82,16 +82,6 @@ impl ResourceCalls {
         operation: &Operation,
         request: PrepareRequest,
     ) -> Option<Resolution> {
-        let record = || {
-            encode_shared_promise(
-                transaction,
-                &promise_of(shared, request.clone()),
-                shared.identity(),
-            )
-        };
-        shared
-            .journal
-            .announce(transaction, request.request_hash, &record);
         let mut backoff = Backoff::new(POLL_INTERVAL, MAX_POLL_BACKOFF);
         loop {
             let reason = match self.try_prepare(transaction, operation).await? {

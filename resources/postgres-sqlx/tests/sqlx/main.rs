@@ -19,8 +19,6 @@ mod cluster;
 mod connection_limit;
 mod copy;
 mod driver;
-#[path = "../../../postgres/tests/postgres/early_records.rs"]
-mod early_records;
 mod environment;
 #[path = "../../../postgres/tests/postgres/guards.rs"]
 mod guards;
@@ -46,3 +44,5 @@ mod stray_commits;
 mod support;
 #[path = "../../../postgres/tests/postgres/tls.rs"]
 mod tls;
+#[path = "../../../postgres/tests/postgres/unused_records.rs"]
+mod unused_records;

@@ -21,8 +21,6 @@ mod connection_limit;
 mod copy;
 #[path = "../../../postgres-sqlx/tests/sqlx/driver.rs"]
 mod driver;
-#[path = "../../../postgres/tests/postgres/early_records.rs"]
-mod early_records;
 #[path = "../../../postgres/tests/postgres/guards.rs"]
 mod guards;
 #[path = "../../../postgres/tests/postgres/holds.rs"]
@@ -47,3 +45,5 @@ mod stray_commits;
 mod support;
 #[path = "../../../postgres/tests/postgres/tls.rs"]
 mod tls;
+#[path = "../../../postgres/tests/postgres/unused_records.rs"]
+mod unused_records;

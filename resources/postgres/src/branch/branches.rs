@@ -69,12 +69,6 @@ impl<D: Driver> Branches<D> {
             .count()
     }
 
-    /// The number of branches with a running call.
-    pub(crate) fn count_running(&self) -> usize {
-        let is_running = |branch: &&Branch<D>| matches!(branch, Branch::Working(_) | Branch::Recorded(_));
-        self.lock().values().filter(is_running).count()
-    }
-
     /// Takes the open SQL transaction of a branch.
     pub(crate) fn take_open(&self, transaction: TransactionId) -> Option<Session<D>> {
         let mut branches = self.lock();

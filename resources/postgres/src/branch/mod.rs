@@ -3,10 +3,8 @@
 pub(crate) mod begin;
 pub(crate) mod branches;
 pub(crate) mod commit_guard;
-pub(crate) mod deferred_begin;
 pub(crate) mod lock_holders;
 pub(crate) mod operation;
-mod preludes;
 pub(crate) mod refusal;
 pub(crate) mod session;
 pub(crate) mod settings;

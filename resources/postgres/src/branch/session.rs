@@ -2,21 +2,16 @@
 
 use std::time::Duration;
 
-use futures::future::BoxFuture;
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 use tokio_postgres::error::SqlState;
 use unanimo_core::{BUSY, RequestHash};
 use unanimo_participant::{ResourceError, TransactionId};
 
-use super::deferred_begin::{BeginFailure, DeferredBegin};
-use super::operation::VoteResult;
 use super::{commit_guard, standby_barrier};
 use crate::connections::driver::{BoxError, Cause, Driver};
 use crate::connections::echo::Echo;
 use crate::connections::failure::{Failure, has_state, is_stale, is_type_mismatch, log_if_fault};
 use crate::connections::pool::Lease;
-use crate::journal::early_records::EarlyRecord;
-use crate::journal::tables;
 use crate::marks::{self, SETTING};
 use crate::names::{Incarnation, Names, identifier, literal};
 use crate::server::{Server, TIMEOUT};
@@ -54,10 +49,6 @@ pub(crate) struct Session<D: Driver> {
     is_stale: bool,
     /// Whether a `COMMIT` or `PREPARE TRANSACTION` may have reached the server.
     has_sent_commit: bool,
-    early_record: Option<EarlyRecord>,
-    deferred_begin: Option<DeferredBegin>,
-    /// When the `begin` was queued, if it was deferred.
-    deferred_at: Option<Instant>,
 }
 
 /// The result of a vote request.
@@ -81,7 +72,6 @@ impl<D: Driver> Session<D> {
         mut lease: Lease<D::Connection>,
         transaction: TransactionId,
         application: String,
-        early_record: Option<EarlyRecord>,
     ) -> Self {
         D::begun(&mut lease.connection, transaction);
         Self {
@@ -90,64 +80,7 @@ impl<D: Driver> Session<D> {
             application,
             is_stale: false,
             has_sent_commit: false,
-            early_record,
-            deferred_begin: None,
-            deferred_at: None,
         }
-    }
-
-    pub(super) fn with_deferred_begin(mut self, begin: DeferredBegin) -> Self {
-        (self.deferred_begin, self.deferred_at) = (Some(begin), Some(Instant::now()));
-        self
-    }
-
-    pub(crate) fn deferred_at(&self) -> Option<Instant> {
-        self.deferred_at
-    }
-
-    /// Runs the first operation, and confirms a deferred `begin`. After an error the caller has to call [`undo_begin`](Self::undo_begin).
-    pub(crate) async fn run_first(
-        &mut self,
-        operation: impl for<'a> FnOnce(&'a mut D::Connection) -> BoxFuture<'a, VoteResult>,
-    ) -> Result<VoteResult, BeginFailure> {
-        let (connection, record) = (&mut self.lease.connection, self.early_record.as_mut());
-        match self.deferred_begin.take() {
-            Some(begin) => {
-                begin
-                    .run::<D>(connection, record, ROLLBACK_GRACE, operation)
-                    .await
-            }
-            None => Ok(operation(connection).await),
-        }
-    }
-
-    /// Rolls back a deferred `begin` that has failed. Kills the session unless the server confirms the rollback.
-    pub(crate) async fn undo_begin(
-        mut self,
-        server: &Server,
-        failure: &BeginFailure,
-    ) -> Result<(), ResourceError> {
-        if let BeginFailure::Refused(_) = failure
-            && let Ok(Ok(())) = timeout(ROLLBACK_GRACE, self.roll_back_begin(&server.names)).await
-        {
-            self.end();
-            return Ok(());
-        }
-        drop(self.lease);
-        server.end_connection(&self.application).await
-    }
-
-    async fn roll_back_begin(&mut self, names: &Names) -> Result<(), BoxError> {
-        if self.early_record.is_some() {
-            let undo = tables::undo_early_record(names, self.transaction);
-            D::run(self.connection(), &undo).await?;
-        }
-        self.try_rollback().await
-    }
-
-    /// The record that was written with the `begin`, if any.
-    pub(crate) fn take_early_record(&mut self) -> Option<EarlyRecord> {
-        self.early_record.take()
     }
 
     /// The connection in the SQL transaction, for an operation.

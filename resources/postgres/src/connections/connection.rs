@@ -17,7 +17,6 @@ use tokio_postgres::{
 use tokio_postgres_rustls::MakeRustlsConnect;
 
 use super::failure::log_loss;
-use super::prelude::{PreludeConnector, PreludeSender};
 
 /// Maximum prepared statements of a connection. Without a limit, a service that puts values into the text of its SQL would fill the
 /// server's memory.
@@ -36,8 +35,6 @@ pub(crate) struct Connection {
     pub(crate) client: Client,
     /// Whether a pooler may run the next transaction in another session of the server, which lacks these statements.
     pub(crate) is_pooled: bool,
-    /// None if the stream of this connection cannot insert preludes.
-    pub(crate) preludes: Option<PreludeSender>,
     /// The number of calls for which `tokio-postgres` may have prepared statements of its own to look up types.
     type_lookups: AtomicUsize,
     statements: Mutex<HashMap<String, Statement>>,
@@ -46,27 +43,19 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
-    /// Connects. Without TLS, support for preludes is optional, because it makes the client's cancel token unusable.
     pub(crate) async fn open(
         config: &Config,
         tls: Option<MakeRustlsConnect>,
         is_pooled: bool,
-        needs_preludes: bool,
     ) -> Result<Self, tokio_postgres::Error> {
-        let wrapped = match tls {
-            Some(tls) => Some((PreludeConnector::encrypting(tls), config.clone())),
-            None => needs_preludes
-                .then(|| PreludeConnector::plaintext(config))
-                .flatten(),
-        };
-        let (client, running, preludes) = match wrapped {
+        let (client, running) = match tls {
             None => {
                 let (client, connection) = config.connect(NoTls).await?;
-                (client, drive(connection).boxed(), None)
+                (client, drive(connection).boxed())
             }
-            Some((connector, config)) => {
-                let (client, connection) = config.connect(connector.clone()).await?;
-                (client, drive(connection).boxed(), connector.into_sender())
+            Some(tls) => {
+                let (client, connection) = config.connect(tls).await?;
+                (client, drive(connection).boxed())
             }
         };
         let (alive, dropped) = oneshot::channel();
@@ -81,7 +70,6 @@ impl Connection {
         Ok(Self {
             client,
             is_pooled,
-            preludes,
             type_lookups: AtomicUsize::new(0),
             statements: Mutex::default(),
             _alive: alive,

@@ -8,7 +8,6 @@ use unanimo_participant::TransactionId;
 use unanimo_participant::database::ClientCertificate;
 
 use super::connection_string::{ConnectionString, Trust};
-use super::prelude::PreludeSender;
 use super::tls::TlsError;
 
 /// Any error.
@@ -96,16 +95,6 @@ pub trait Driver: Sized + Send + Sync + 'static {
     /// library asks the server, which costs a round trip.
     fn has_written(_connection: &Self::Connection) -> bool {
         false
-    }
-
-    /// Makes later connections support [`preludes`](Self::preludes), if possible. Only the built-in driver can.
-    #[doc(hidden)]
-    fn enable_preludes(&mut self) {}
-
-    /// The queue for statements that share the round trip of the connection's next request.
-    #[doc(hidden)]
-    fn preludes(_connection: &Self::Connection) -> Option<&PreludeSender> {
-        None
     }
 }
 

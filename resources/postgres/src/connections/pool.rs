@@ -157,21 +157,6 @@ impl<D: Driver> Pool<D> {
         self.target.is_pooled
     }
 
-    /// Whether all connections are in use, and no call waits for one.
-    pub(crate) fn is_exhausted_without_waiters(&self) -> bool {
-        self.count_users() == self.size
-    }
-
-    /// Whether a call waits for a connection.
-    pub(crate) fn has_waiters(&self) -> bool {
-        self.count_users() > self.size
-    }
-
-    /// The number of leases and waiting calls. Each of them, and the pool, owns one handle of the semaphore.
-    fn count_users(&self) -> usize {
-        Arc::strong_count(&self.permits) - 1
-    }
-
     /// Fails if the pool has no connection, and cannot log in.
     pub(crate) async fn check_login(&self) -> Result<(), ConnectionError> {
         let log_in = self.target.connect(&*self.driver);

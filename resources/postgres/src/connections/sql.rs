@@ -16,7 +16,6 @@ use super::connection::{Connection, Rows, column};
 use super::connection_string::Trust;
 use super::driver::{BoxError, Cause, Driver};
 use super::failure::has_code;
-use super::prelude::PreludeSender;
 use super::tls::{Tls, TlsError};
 
 /// The SQL transaction in which an operation runs. Its changes are committed with the Unanimo transaction, or not at all.
@@ -98,8 +97,6 @@ impl Sql {
     }
 
     /// The underlying client, for other uses: `COPY`, several statements, savepoints.
-    ///
-    /// Without a data folder and without TLS, its cancel token cannot connect: use `set local statement_timeout` or `pg_cancel_backend`.
     pub fn client(&self) -> &Client {
         self.unconfirmed.fetch_add(1, Ordering::Relaxed);
         // The recorded cause could become stale: the caller may roll back to a savepoint, and errors on the raw client are not recorded.
@@ -154,7 +151,6 @@ impl Sql {
 /// The driver `tokio-postgres`, which the library also uses for commits, aborts and recovery.
 pub struct TokioPostgres {
     tls: Option<Tls>,
-    needs_preludes: bool,
 }
 
 impl TokioPostgres {
@@ -175,24 +171,20 @@ impl Driver for TokioPostgres {
 
     fn new(trust: Option<&Trust>) -> Result<Self, TlsError> {
         let tls = trust.map(Tls::new).transpose()?;
-        Ok(Self {
-            tls,
-            needs_preludes: false,
-        })
+        Ok(Self { tls })
     }
 
     fn with_client_certificate(self, certificate: &ClientCertificate) -> Result<Self, TlsError> {
         let tls = self.tls.map(|tls| tls.with_client_certificate(certificate));
         Ok(Self {
             tls: tls.transpose()?,
-            ..self
         })
     }
 
     async fn connect(&self, config: &Config, is_pooled: bool) -> Result<Sql, BoxError> {
         let tls = self.tls().await?;
         Ok(Sql {
-            connection: Connection::open(config, tls, is_pooled, self.needs_preludes).await?,
+            connection: Connection::open(config, tls, is_pooled).await?,
             // A placeholder, which is replaced before the first operation.
             transaction: TransactionId::new(Timestamp::from_unix_ms(0), 0),
             has_written: AtomicBool::new(false),
@@ -251,14 +243,6 @@ impl Driver for TokioPostgres {
 
     fn has_written(sql: &Sql) -> bool {
         sql.has_written.load(Ordering::Relaxed) && sql.unconfirmed.load(Ordering::Relaxed) == 0
-    }
-
-    fn enable_preludes(&mut self) {
-        self.needs_preludes = true;
-    }
-
-    fn preludes(sql: &Sql) -> Option<&PreludeSender> {
-        sql.connection.preludes.as_ref()
     }
 }
 

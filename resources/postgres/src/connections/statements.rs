@@ -17,7 +17,7 @@ pub(crate) struct Statement {
 
 impl Statement {
     /// Prepares the statement in the session of a direct connection, unless the session has it.
-    pub(crate) async fn prepare<D: Driver>(&self, lease: &mut Lease<D::Connection>) -> Result<(), BoxError> {
+    async fn prepare<D: Driver>(&self, lease: &mut Lease<D::Connection>) -> Result<(), BoxError> {
         if !lease.statements.contains(&self.name) {
             let prepare = format!("prepare {} ({}) as {}", self.name, self.types, *self.sql);
             D::run(&mut lease.connection, &prepare).await?;

@@ -4,17 +4,15 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{timeout, timeout_at};
 use unanimo_core::{BUSY, Vote};
 use unanimo_participant::database::{EarlierRuns, HoldExpiry, abort_interrupted, admit_heartbeat};
 use unanimo_participant::shared_journal::SharedState;
 use unanimo_participant::{BindingTable, Durable, LockHolder, Preparation, ResourceError, TransactionId};
 
 use super::journal_client::JournalClient;
-use super::piggybacked_commits::PiggybackedCommits;
-use super::sessions::{BeginMode, Sessions};
+use super::sessions::Sessions;
 use crate::branch::branches::{Branch, Branches, Call};
-use crate::branch::deferred_begin::BeginFailure;
 use crate::branch::lock_holders::lock_holders;
 use crate::branch::operation::VoteResult;
 use crate::branch::refusal::{end_reading, no, pool_exhausted, refuse};
@@ -27,8 +25,6 @@ use crate::checks::sweep::PromiseSweep;
 use crate::connections::driver::Driver;
 use crate::connections::failure::Failure;
 use crate::connections::pool::Pool;
-use crate::journal::early_records::EarlyRecords;
-use crate::journal::tables::LOCK_IS_HELD;
 use crate::names::Incarnation;
 use crate::options::PostgresOptions;
 use crate::promise_kind::PromiseKind;
@@ -43,7 +39,6 @@ pub(crate) struct Database<D: Driver> {
     failover: Option<Arc<FailoverCheck<D>>>,
     sessions: Sessions<D>,
     journal: JournalClient<D>,
-    commits: PiggybackedCommits,
     earlier_runs: EarlierRuns,
     hold_expiry: HoldExpiry,
 }
@@ -60,7 +55,6 @@ impl<D: Driver> Database<D> {
         let (branches, start, shares_journal) = (Arc::default(), Arc::new(start), options.shares_journal);
         let sweep = Arc::new(PromiseSweep::new(&server, &branches, &start, shares_journal));
         let failover = (!shares_journal).then(|| Arc::new(FailoverCheck::new(&server, &start, &sweep)));
-        let early_records = EarlyRecords::default();
         let database = Arc::new(Self {
             sessions: Sessions::new(
                 options,
@@ -68,17 +62,9 @@ impl<D: Driver> Database<D> {
                 &branches,
                 failover.clone(),
                 operations,
-                early_records.clone(),
                 checks_client,
             ),
-            journal: JournalClient::new(
-                &server,
-                &branches,
-                &start,
-                early_records,
-                options.operation_timeout,
-            ),
-            commits: PiggybackedCommits::default(),
+            journal: JournalClient::new(&server, &branches, &start, options.operation_timeout),
             earlier_runs: EarlierRuns::default(),
             hold_expiry: HoldExpiry::new(
                 options.participant.clone(),
@@ -110,10 +96,6 @@ impl<D: Driver> Database<D> {
 
     pub(crate) fn journal(&self) -> &JournalClient<D> {
         &self.journal
-    }
-
-    pub(super) fn commits(&self) -> &PiggybackedCommits {
-        &self.commits
     }
 
     /// None with a shared journal.
@@ -165,10 +147,7 @@ impl<D: Driver> Database<D> {
 
     /// Opens the SQL transaction of a branch without an operation, which locks the branch against other processes.
     pub(crate) async fn lock(&self, transaction: TransactionId) -> Result<(), ResourceError> {
-        let begun = self
-            .sessions
-            .begin(transaction, self.sessions.deadline(), BeginMode::Immediate)
-            .await?;
+        let begun = self.sessions.begin(transaction, self.sessions.deadline()).await?;
         let exhausted = || ResourceError::unavailable("all database connections are in use");
         let (session, call) = begun.ok_or_else(exhausted)?;
         call.finish(Some(Branch::Open(session)));
@@ -181,44 +160,7 @@ impl<D: Driver> Database<D> {
         transaction: TransactionId,
         operation: impl for<'a> FnOnce(&'a mut D::Connection) -> BoxFuture<'a, VoteResult>,
     ) -> Result<Preparation, ResourceError> {
-        self.run_until(transaction, self.sessions.deadline(), operation)
-            .await
-    }
-
-    /// Like [`run`](Self::run), and defers the `begin` if the connection supports that. If a deferred `begin` fails, the operation runs
-    /// again after an immediate one, which reports a lasting error.
-    pub(crate) async fn run_repeatable(
-        &self,
-        transaction: TransactionId,
-        operation: impl for<'a> Fn(&'a mut D::Connection) -> BoxFuture<'a, VoteResult>,
-    ) -> Result<Preparation, ResourceError> {
         let deadline = self.sessions.deadline();
-        if self.shares_journal() && !self.branches.is_known(transaction) {
-            let begun = self.sessions.begin(transaction, deadline, BeginMode::Deferred);
-            let Some((mut session, call)) = begun.await? else {
-                return Ok(pool_exhausted());
-            };
-            let voted = timeout_at(deadline, session.run_first(&operation)).await;
-            let failure = match voted.map_err(|_| self.sessions.timeout_error())? {
-                Ok(voted) => return self.conclude(voted, true, session, call).await,
-                Err(failure) => failure,
-            };
-            session.undo_begin(&self.server, &failure).await?;
-            call.finish(None);
-            if failure == BeginFailure::Refused(LOCK_IS_HELD) {
-                return Err(ResourceError::elsewhere());
-            }
-        }
-        // Boxed, so that the future of a deferred `begin` stays small.
-        Box::pin(self.run_until(transaction, deadline, operation)).await
-    }
-
-    async fn run_until(
-        &self,
-        transaction: TransactionId,
-        deadline: Instant,
-        operation: impl for<'a> FnOnce(&'a mut D::Connection) -> BoxFuture<'a, VoteResult>,
-    ) -> Result<Preparation, ResourceError> {
         let open = self.branches.take_open(transaction);
         let is_first = open.is_none();
         let begun = match open {
@@ -226,11 +168,7 @@ impl<D: Driver> Database<D> {
                 let call = self.branches.call(transaction, session.application.clone());
                 Some((session, call))
             }
-            None => {
-                self.sessions
-                    .begin(transaction, deadline, BeginMode::Immediate)
-                    .await?
-            }
+            None => self.sessions.begin(transaction, deadline).await?,
         };
         let Some((mut session, call)) = begun else {
             return Ok(pool_exhausted());
@@ -334,11 +272,9 @@ impl<D: Driver> Database<D> {
             let error = "unknown redo format: written by another resource manager or a later version";
             return Err(ResourceError::promise_lost(error));
         };
-        let committing =
-            self.commits
-                .commit(&self.server, self.sessions.piggybacks(), transaction, incarnation);
         // If the prepared transaction is missing, an earlier call has committed it, or it was rolled back by hand.
-        let is_committed = committing.await? || self.server.rewrite_mark(transaction).await?;
+        let is_committed = self.server.commit(transaction, incarnation).await?
+            || self.server.rewrite_mark(transaction).await?;
         self.branches.remove(transaction);
         match is_committed {
             true => {

@@ -18,9 +18,8 @@ use crate::branch::branches::Branches;
 use crate::checks::start::StartCheck;
 use crate::connections::connection::column;
 use crate::connections::driver::Driver;
-use crate::journal::early_records::{Announcement, EarlyRecords};
 use crate::journal::tables::RecordVersion;
-use crate::journal::{Journal, LINGER_MIN_SIBLINGS, RecordResult, VoteBatch, lookups, tables};
+use crate::journal::{Journal, RecordResult, lookups, tables};
 use crate::promise_kind::PromiseKind;
 use crate::server::{BATCH, Server};
 
@@ -35,7 +34,6 @@ pub(crate) struct JournalClient<D: Driver> {
     branches: Arc<Branches<D>>,
     start: Arc<StartCheck>,
     journal: Journal,
-    early_records: EarlyRecords,
     /// The kind of promises that this process has claimed.
     claimed: OnceLock<PromiseKind>,
     /// Maximum wait for the cluster's confirmation after a restart of the server.
@@ -51,7 +49,6 @@ impl<D: Driver> JournalClient<D> {
         server: &Arc<Server>,
         branches: &Arc<Branches<D>>,
         start: &Arc<StartCheck>,
-        early_records: EarlyRecords,
         confirmation_timeout: Duration,
     ) -> Self {
         Self {
@@ -59,7 +56,6 @@ impl<D: Driver> JournalClient<D> {
             branches: Arc::clone(branches),
             start: Arc::clone(start),
             journal: Journal::default(),
-            early_records,
             claimed: OnceLock::new(),
             confirmation_timeout,
             lookups: Semaphore::new(server.connections().div_ceil(2)),
@@ -78,22 +74,12 @@ impl<D: Driver> JournalClient<D> {
         self.server.rows(&confirm).await.map(drop)
     }
 
-    /// Deletes the heartbeat of this process, and its unused early records.
+    /// Deletes the heartbeat of this process.
     pub(crate) async fn leave(&self) -> Result<(), ResourceError> {
-        self.server.rows(&tables::leave(&self.server.names)).await?;
-        self.delete_unused_records(|_| true).await
-    }
-
-    /// Deletes the unused early records of the selected transactions.
-    pub(super) async fn delete_unused_records(
-        &self,
-        is_selected: impl Fn(TransactionId) -> bool + Copy,
-    ) -> Result<(), ResourceError> {
-        while let Some(record @ (transaction, witness)) = self.early_records.next_unused(is_selected) {
-            self.forget_record(transaction, witness.into()).await?;
-            self.early_records.note_deleted(record);
-        }
-        Ok(())
+        self.server
+            .rows(&tables::leave(&self.server.names))
+            .await
+            .map(drop)
     }
 
     /// Makes all earlier commits durable, and returns a position after them.
@@ -114,10 +100,8 @@ impl<D: Driver> JournalClient<D> {
             .map_err(|_| ResourceError::unavailable(UNREGISTERED))
     }
 
-    /// Deletes unused early records, and the records that crashed processes have left behind if that is [due](Journal::is_clean_up_due).
+    /// Deletes the records that crashed processes have left behind, if that is [due](Journal::is_clean_up_due).
     pub(crate) async fn clean_up(&self, kind: PromiseKind) -> Result<(), ResourceError> {
-        self.delete_unused_records(|_| true).await?;
-        self.early_records.note_clean_up();
         if self.journal.is_clean_up_due() {
             self.server
                 .rows(&tables::delete_committed(&self.server.names, kind))
@@ -268,44 +252,16 @@ impl<D: Driver> JournalClient<D> {
         Ok(rows.iter().filter_map(read).collect())
     }
 
-    /// Lets the branch write its record with its `begin`, unless enough branches are running for a group commit.
-    pub(super) fn announce(
-        &self,
-        transaction: TransactionId,
-        request: RequestHash,
-        record: &dyn Fn() -> Bytes,
-    ) {
-        if !self.early_records.is_active() {
-            return;
-        }
-        if self.branches.count_running() >= LINGER_MIN_SIBLINGS {
-            return self.early_records.note_load();
-        }
-        self.early_records.announce(Announcement {
-            transaction,
-            request,
-            generation: self.journal.generation(),
-            record: record(),
-        });
-    }
-
     /// Writes the record of a promise. After a restart of the server it waits until the cluster has confirmed the data.
-    pub(crate) async fn record(
-        &self,
-        transaction: TransactionId,
-        record: Bytes,
-    ) -> (RecordResult, VoteBatch) {
+    pub(crate) async fn record(&self, transaction: TransactionId, record: Bytes) -> RecordResult {
         let deadline = Instant::now() + self.confirmation_timeout;
         loop {
             let others = self.branches.record(transaction);
-            if others >= LINGER_MIN_SIBLINGS {
-                self.early_records.note_load();
-            }
             let recorded = self
                 .journal
                 .record(&self.server, transaction, record.clone(), others)
                 .await;
-            if !matches!(recorded, (RecordResult::Unconfirmed, _)) || Instant::now() > deadline {
+            if !matches!(recorded, RecordResult::Unconfirmed) || Instant::now() > deadline {
                 return recorded;
             }
             sleep(RETRY_INTERVAL).await;

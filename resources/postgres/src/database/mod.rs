@@ -2,11 +2,9 @@
 
 mod instance;
 mod journal_client;
-mod piggybacked_commits;
 mod prepared_journal;
 mod prepared_watch;
 mod sessions;
 
 pub(crate) use instance::Database;
 pub(crate) use prepared_journal::PreparedJournal;
-pub(crate) use sessions::BeginMode;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 use unanimo_core::table::{ClusterIdentity, Witness};
 use unanimo_core::{BUSY, Generation, RequestHash};
 use unanimo_participant::shared_journal::{JournalFuture, Lookup, Promise, SharedJournal, SharedState};
@@ -13,8 +13,7 @@ use crate::branch::refusal::{refuse_promise, refuse_unrecorded};
 use crate::branch::session::PrepareResult;
 use crate::connections::driver::Driver;
 use crate::connections::failure::Failure;
-use crate::journal::early_records::EarlyRecord;
-use crate::journal::{RecordResult, VoteBatch};
+use crate::journal::RecordResult;
 use crate::marks;
 use crate::names::Incarnation;
 use crate::promise_age::ORPHAN_AGE;
@@ -38,10 +37,6 @@ impl<D: Driver> SharedJournal for PreparedJournal<D> {
 
     fn leave(&self) -> JournalFuture<'_, ()> {
         Box::pin(self.0.journal().leave())
-    }
-
-    fn announce(&self, transaction: TransactionId, request: RequestHash, record: &dyn Fn() -> Bytes) {
-        self.0.journal().announce(transaction, request, record);
     }
 
     fn promise(
@@ -94,30 +89,6 @@ impl<D: Driver> SharedJournal for PreparedJournal<D> {
 }
 
 impl<D: Driver> PreparedJournal<D> {
-    /// Claims the branch's early record, or else writes `record` in a group commit.
-    async fn record(
-        &self,
-        transaction: TransactionId,
-        request: RequestHash,
-        record: Bytes,
-        early: Option<EarlyRecord>,
-    ) -> Result<(RecordResult, VoteBatch), ResourceError> {
-        if let Some(early) = early {
-            if let Some(witness) = early.claim(request) {
-                // Keeps a group commit from waiting for this branch.
-                self.0.branches().record(transaction);
-                return Ok((RecordResult::At(witness), VoteBatch::new()));
-            }
-            // Deletes the unclaimed record. Otherwise the group commit would find a duplicate, and a refused promise would keep its record
-            // as if it belonged to an earlier Yes.
-            self.0
-                .journal()
-                .delete_unused_records(|one| one == transaction)
-                .await?;
-        }
-        Ok(self.0.journal().record(transaction, record).await)
-    }
-
     async fn prepare(
         &self,
         transaction: TransactionId,
@@ -142,35 +113,22 @@ impl<D: Driver> PreparedJournal<D> {
             session.end();
             return Ok(Promise::ReadOnly);
         }
-        let early = session.take_early_record();
-        let (recorded, votes) = self.record(transaction, request, record, early).await?;
+        let recorded = self.0.journal().record(transaction, record).await;
         let has_replaced = matches!(recorded, RecordResult::Replaced(_));
         let witness = match recorded.position() {
             Ok(witness) => witness,
-            Err(reason) => {
-                drop(votes);
-                return refuse_unrecorded(reason, session, call).await;
-            }
+            Err(reason) => return refuse_unrecorded(reason, session, call).await,
         };
-        let sent = Instant::now();
         let preparing = session.prepare(self.0.server(), Incarnation::SHARED, Some(request));
         let (refused, is_duplicate) = match timeout(TIMEOUT, preparing).await.map_err(timeout_error)? {
             Ok(PrepareResult::Yes) => {
                 call.finish(None);
-                if let Some(begun) = session.deferred_at() {
-                    self.0
-                        .commits()
-                        .note_promise(transaction, sent - begun, sent.elapsed());
-                }
-                // The batch frees its connections together, so that the queued branches also begin together, and share a group commit.
-                votes.linger().await;
                 session.end();
                 return Ok(Promise::Yes(witness));
             }
             Ok(PrepareResult::Duplicate) => (Failure::Refused(String::new()), true),
             Err(refused) => (refused, false),
         };
-        drop(votes);
         // If the connection is lost, the server may have prepared the transaction. In this case `refuse_promise` returns an error, and the
         // record is kept.
         let refused = refuse_promise(self.0.server(), refused, session, call).await?;

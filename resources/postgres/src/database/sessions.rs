@@ -17,22 +17,12 @@ use crate::checks::failover::FailoverCheck;
 use crate::connections::driver::Driver;
 use crate::connections::failure::Failure;
 use crate::connections::pool::{Lease, NoConnection, Pool};
-use crate::connections::prelude::PiggybackQueue;
 use crate::connections::target::ConnectionError;
-use crate::journal::early_records::{Announcement, EarlyRecords};
 use crate::options::PostgresOptions;
 use crate::server::{Server, TIMEOUT};
 
 /// The lock timeout of decisions and holds. The participant retries a decision that times out.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// When the `begin` of a branch is sent.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum BeginMode {
-    Immediate,
-    /// [With the first statement](crate::branch::deferred_begin), if the connection supports that. Requires a shared journal.
-    Deferred,
-}
 
 pub(crate) struct Sessions<D: Driver> {
     server: Arc<Server>,
@@ -41,8 +31,6 @@ pub(crate) struct Sessions<D: Driver> {
     failover: Option<Arc<FailoverCheck<D>>>,
     operations: Pool<D>,
     prepared_watch: PreparedWatch,
-    early_records: EarlyRecords,
-    piggybacks: PiggybackQueue,
     /// Connections that confirm and cancel reservations. Sharing the operations' pool could deadlock: all operations may wait for rows that
     /// only a decision releases.
     decisions: Pool<D>,
@@ -68,7 +56,6 @@ impl<D: Driver> Sessions<D> {
         branches: &Arc<Branches<D>>,
         failover: Option<Arc<FailoverCheck<D>>>,
         operations: Pool<D>,
-        early_records: EarlyRecords,
         checks_client: bool,
     ) -> Self {
         Self {
@@ -80,8 +67,6 @@ impl<D: Driver> Sessions<D> {
             holds: operations.sibling(options.connections).with_low_priority(),
             operations,
             prepared_watch: PreparedWatch::default(),
-            early_records,
-            piggybacks: PiggybackQueue::default(),
             settings: SessionSettings {
                 lock_timeout: options.lock_timeout,
                 idle_timeout: options.idle_timeout,
@@ -134,11 +119,6 @@ impl<D: Driver> Sessions<D> {
         &self.decision_queue
     }
 
-    /// The statements that deferred `begin`s carry. None while branches queue for connections, because a new branch then begins late.
-    pub(super) fn piggybacks(&self) -> Option<&PiggybackQueue> {
-        (!self.operations.has_waiters()).then_some(&self.piggybacks)
-    }
-
     /// Runs [`Pool::check_login`] on all pools that transactions need.
     pub(super) async fn check_logins(&self) -> Result<(), ConnectionError> {
         self.server.check_logins().await?;
@@ -182,9 +162,7 @@ impl<D: Driver> Sessions<D> {
         &self,
         transaction: TransactionId,
         deadline: Instant,
-        mode: BeginMode,
     ) -> Result<Option<(Session<D>, Call<'_, D>)>, ResourceError> {
-        let mut announcement = self.early_records.take_announcement(transaction);
         loop {
             let Some(mut lease) = self.take_connection(transaction, deadline).await? else {
                 return Ok(None);
@@ -198,8 +176,10 @@ impl<D: Driver> Sessions<D> {
             }
             let start = self.start(lease, self.settings, transaction);
             let call = self.branches.call(transaction, start.application.clone());
-            let beginning = self.begin_branch(start, announcement.take(), mode);
-            match timeout_at(deadline, beginning)
+            let lock = self
+                .shares_journal()
+                .then(|| self.server.names.lock_key(transaction));
+            match timeout_at(deadline, start.begin(lock))
                 .await
                 .map_err(|_| self.begin_timeout_error())?
             {
@@ -211,30 +191,6 @@ impl<D: Driver> Sessions<D> {
                 // The server has closed the connection while it was idle, so the transaction has not begun.
                 Err(Failure::Unavailable(_)) if was_idle => call.finish(None),
                 Err(failure) => return Err(failure.into()),
-            }
-        }
-    }
-
-    /// None if another process holds the branch's lock.
-    async fn begin_branch(
-        &self,
-        start: SessionStart<D>,
-        announcement: Option<Announcement>,
-        mode: BeginMode,
-    ) -> Result<Option<Session<D>>, Failure> {
-        let (names, records) = (&self.server.names, &self.early_records);
-        match (
-            start.preludes().filter(|_| mode == BeginMode::Deferred),
-            announcement,
-        ) {
-            (Some(sender), announcement) => {
-                let deferred = start.defer(&sender, names, records, announcement, &self.piggybacks);
-                deferred.await.map(Some)
-            }
-            (None, Some(announcement)) => start.begin_with_record(names, records, announcement).await,
-            (None, None) => {
-                let lock = self.shares_journal().then(|| names.lock_key(start.transaction));
-                start.begin(lock).await
             }
         }
     }

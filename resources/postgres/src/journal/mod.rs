@@ -3,11 +3,9 @@
 //! The record of a promise is committed asynchronously, before `PREPARE TRANSACTION`, whose forced write makes it durable, too. So
 //! the journal needs no additional forced write.
 
-pub(crate) mod early_records;
 pub(crate) mod lookups;
 mod records;
 pub(crate) mod tables;
-mod vote_batch;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -16,9 +14,8 @@ use unanimo_core::Generation;
 use unanimo_participant::{Bytes, TransactionId};
 
 use crate::server::Server;
+pub(crate) use records::RecordResult;
 use records::Records;
-pub(crate) use records::{LINGER_MIN_SIBLINGS, RecordResult};
-pub(crate) use vote_batch::VoteBatch;
 
 /// Interval at which a process deletes the leftover records of ended promises, which crashed processes did not delete. It is long, because
 /// the statement reads the whole table.
@@ -50,7 +47,7 @@ impl Journal {
         transaction: TransactionId,
         record: Bytes,
         others: usize,
-    ) -> (RecordResult, VoteBatch) {
+    ) -> RecordResult {
         let generation = self.generation();
         self.records
             .add(server, generation, transaction, record, others)

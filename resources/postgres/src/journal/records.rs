@@ -18,7 +18,6 @@ use unanimo_participant::shared_journal::CLOSED;
 use unanimo_participant::{Bytes, ResourceError, TransactionId};
 
 use super::tables;
-use super::vote_batch::VoteBatch;
 use crate::connections::failure::has_code;
 use crate::server::Server;
 
@@ -34,7 +33,7 @@ const MAX_LINGER: Duration = Duration::from_millis(8);
 
 /// A record lingers only if at least this many other branches have a running call and no record (like PostgreSQL's
 /// `commit_siblings`). With fewer, the wait would cost more than the batch saves.
-pub(crate) const LINGER_MIN_SIBLINGS: usize = 5;
+const LINGER_MIN_SIBLINGS: usize = 5;
 
 /// A linger that ends with fewer records counts as a failure for the backoff.
 const MIN_USEFUL_BATCH: usize = 4;
@@ -52,7 +51,7 @@ pub(super) struct Records {
 struct QueuedRecord {
     transaction: TransactionId,
     record: Bytes,
-    written: oneshot::Sender<(RecordResult, VoteBatch)>,
+    written: oneshot::Sender<RecordResult>,
     since: Instant,
     /// The number of further records to linger for: one for each branch that had no record when this one was queued. None if this
     /// record does not linger.
@@ -82,7 +81,7 @@ impl Records {
         transaction: TransactionId,
         record: Bytes,
         others: usize,
-    ) -> (RecordResult, VoteBatch) {
+    ) -> RecordResult {
         let (written, mut result) = oneshot::channel();
         self.push(QueuedRecord {
             transaction,
@@ -154,9 +153,9 @@ impl Records {
     }
 }
 
-fn interrupted() -> (RecordResult, VoteBatch) {
+fn interrupted() -> RecordResult {
     let error = "group commit interrupted; the promise may not be recorded";
-    (RecordResult::Failed(error.to_owned()), VoteBatch::new())
+    RecordResult::Failed(error.to_owned())
 }
 
 /// Stores a batch. None unless the generation is current and confirmed.
@@ -192,7 +191,7 @@ async fn store(
 /// Stores a batch, and sends each call its result.
 async fn write(server: &Server, generation: Generation, batch: Vec<QueuedRecord>) {
     let recorded = store(server, generation, &batch).await;
-    let (count, votes) = (batch.len() as u64, VoteBatch::new());
+    let count = batch.len() as u64;
     for (ordinal, queued) in (1..).zip(batch) {
         let result = match &recorded {
             Err(error) => RecordResult::Failed(error.to_string()),
@@ -212,7 +211,7 @@ async fn write(server: &Server, generation: Generation, batch: Vec<QueuedRecord>
             }
         };
         // The send fails only if the caller was cancelled and needs no result.
-        let _ = queued.written.send((result, votes.clone()));
+        let _ = queued.written.send(result);
     }
 }
 

@@ -8,7 +8,6 @@ use unanimo_core::table::{ClusterIdentity, Witness};
 use unanimo_core::{Generation, Position};
 use unanimo_participant::TransactionId;
 
-use super::early_records::Announcement;
 use crate::connections::statements::Statement;
 use crate::marks::{self, FORCE_SYNCHRONOUS_COMMIT, SETTING, array};
 use crate::names::{Incarnation, Names, literal};
@@ -257,87 +256,12 @@ pub(crate) const LOCK_IS_HELD: SqlState = SqlState::INVALID_TEXT_REPRESENTATION;
 /// Takes the advisory lock of a branch, and sets [`SETTING`] to the transaction's id. `PREPARE TRANSACTION` keeps the lock until the
 /// decision. If another transaction has the lock, the statement fails with [`LOCK_IS_HELD`]. Returns no row.
 ///
-/// [`lock_parameters`] supplies the parameters.
+/// Parameters: the key of the lock, and the transaction.
 pub(crate) static LOCK: Statement = Statement {
     name: "unanimo_lock",
     types: "bigint, text",
     sql: LazyLock::new(|| {
         format!("select where set_config('{SETTING}', $2, true) is null or not {TAKE_LOCK}")
-    }),
-};
-
-/// The key of a branch's lock, and its transaction.
-pub(crate) fn lock_parameters(names: &Names, transaction: TransactionId) -> [String; 2] {
-    [
-        names.lock_key(transaction).cast_signed().to_string(),
-        transaction.to_string(),
-    ]
-}
-
-/// The user's default isolation level is for operations: concurrent records would get serialisation failures.
-pub(crate) const BEGIN_EARLY_RECORD: &str = "begin isolation level read committed";
-
-/// Writes an [early record](super::early_records), and returns its position. Writes no record if the generation is not current, the
-/// transaction is closed, or its branch is locked. Otherwise fails if the transaction has a record. The commit is asynchronous.
-///
-/// Takes the branch's lock for the session. The lock has to outlast the record's commit: otherwise another process could replace or delete
-/// the record before the branch begins. The `insert` takes the lock, because the `update` evaluates its conditions again after a concurrent
-/// update of the row. So a locked branch still advances the position.
-///
-/// [`early_record_parameters`] supplies the parameters.
-pub(crate) fn early_record_statement(key: RowKey) -> &'static Statement {
-    fn sql(key: RowKey) -> String {
-        let advance = advance(key, "$1", "$2", "1");
-        format!(
-            "with journal as ({advance} and (closed_below > $4) is not true \
-             returning position, set_config('synchronous_commit', 'off', true)) \
-             insert into unanimo_promises select $1, $4, position, $5 from journal \
-             where (select pg_try_advisory_lock($3)) returning position"
-        )
-    }
-    const fn statement(sql: fn() -> String) -> Statement {
-        Statement {
-            name: "unanimo_record",
-            types: "text, bigint, bigint, uuid, bytea",
-            sql: LazyLock::new(sql),
-        }
-    }
-    static BY_BUCKET: Statement = statement(|| sql(RowKey::NameAndBucket));
-    static BY_NAME: Statement = statement(|| sql(RowKey::Name));
-    match key {
-        RowKey::NameAndBucket => &BY_BUCKET,
-        RowKey::Name => &BY_NAME,
-    }
-}
-
-/// The parameters of [`early_record_statement`].
-pub(crate) fn early_record_parameters(names: &Names, announcement: &Announcement) -> [String; 5] {
-    let [key, transaction] = lock_parameters(names, announcement.transaction);
-    let record = format!("\\x{}", hex::encode(&announcement.record));
-    [
-        names.owner(),
-        announcement.generation.0.to_string(),
-        key,
-        transaction,
-        record,
-    ]
-}
-
-/// Rolls back an early record that has failed, and releases the session's lock, which survives a rollback.
-pub(crate) fn undo_early_record(names: &Names, transaction: TransactionId) -> String {
-    let [key, _] = lock_parameters(names, transaction);
-    format!("rollback; select pg_advisory_unlock({key})")
-}
-
-/// Like [`LOCK`], and then releases the session's lock of [`early_record_statement`]. The `case` fixes this order.
-pub(crate) static HAND_OVER_LOCK: Statement = Statement {
-    name: "unanimo_hand_over",
-    types: "bigint, text",
-    sql: LazyLock::new(|| {
-        format!(
-            "select where set_config('{SETTING}', $2, true) is null \
-             or case when {TAKE_LOCK} then pg_advisory_unlock($1) end is null"
-        )
     }),
 };
 

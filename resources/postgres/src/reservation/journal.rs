@@ -102,7 +102,7 @@ impl<D: Driver> ReservationJournal<D> {
             return Ok(Promise::No { reason });
         };
         let call = database.branches().call(transaction, session.application.clone());
-        let (recorded, _) = database.journal().record(transaction, record).await;
+        let recorded = database.journal().record(transaction, record).await;
         let witness = match recorded.position() {
             Ok(witness) => witness,
             Err(reason) => return refuse_unrecorded(reason, session, call).await,

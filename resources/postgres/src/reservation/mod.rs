@@ -22,7 +22,7 @@ use crate::connections::connection::column;
 use crate::connections::driver::{BoxError, Driver};
 use crate::connections::failure::Failure;
 use crate::connections::sql::{Sql, TokioPostgres};
-use crate::database::{BeginMode, Database};
+use crate::database::Database;
 use crate::hold_table;
 use crate::promise_kind::PromiseKind;
 use crate::reservation_table as table;
@@ -187,9 +187,7 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
             request => request,
         };
         let deadline = database.sessions().deadline();
-        let begun = database
-            .sessions()
-            .begin(transaction, deadline, BeginMode::Immediate);
+        let begun = database.sessions().begin(transaction, deadline);
         let Some((mut session, call)) = begun.await? else {
             return Ok(pool_exhausted());
         };

@@ -139,7 +139,7 @@ async fn commits_that_one_process_cannot_apply_survive_the_loss_of_the_cluster()
         .batch_execute("create table repaired ()")
         .await
         .unwrap();
-    // The killed reader may have left unused early records, which stay until their ids are closed.
+    // The killed reader may have left unused records, which stay until their ids are closed.
     let finished = "select not exists (select from unanimo_promises where participant = 'shop/stuck_writer')";
     world.wait_until(finished).await;
     assert_eq!(world.lamps().await, (20 - ORDERS as i32, ORDERS as i64));

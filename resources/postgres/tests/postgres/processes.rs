@@ -393,13 +393,3 @@ async fn an_orphaned_promise_is_resolved_by_inquiry() {
     // orphan's decision is Abort.
     pair.expect_commit(submitted, 1).await;
 }
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_single_one_shot_branch_is_recorded_before_its_operation() {
-    let (world, shop) = (World::new("announced").await, Shop::start().await);
-    let process = Process::start(&world.url, shop.without_folder("announced", 1)).await;
-    let needs_record = Script::new(&["insert into seats select 1 / count(*) from unanimo_promises"]);
-    let submitted = submit(&shop, &[("announced", &needs_record)]).await;
-    assert_eq!(submitted.unwrap().unwrap(), Decision::Commit);
-    process.kill();
-}

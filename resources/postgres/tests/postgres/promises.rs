@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use futures::future::join_all;
 use unanimo_participant::{Preparation, ResourceError, ResourceManager as _};
 
 use crate::driver::Postgres;
@@ -130,27 +129,4 @@ async fn a_service_cannot_change_its_kind_of_promise_while_one_is_open() {
     assert!(error.contains("has left reservations"), "{error}");
     commit(&world.reserving().await, 2, redo).await;
     world.start().await;
-}
-
-#[tokio::test]
-async fn a_burst_of_commits_is_pipelined_and_each_gets_its_own_result() {
-    let world = World::new("burst").await;
-    let mut options = world.options();
-    options.finishing_connections = 1;
-    let postgres = world.start_with(options).await;
-    let mut commits = Vec::new();
-    for (number, seat) in (1..).zip(1..=5) {
-        let redo = yes(&postgres, number, take_seat(seat)).await;
-        commits.push(postgres.commit(transaction(number), redo));
-    }
-    postgres.abort(transaction(3), None).await.unwrap();
-    // One poll sends all statements. The clock is paused, so that the pipeline stays open on a busy machine.
-    let mut commits = join_all(commits);
-    tokio::time::pause();
-    assert!(futures::poll!(&mut commits).is_pending());
-    tokio::time::resume();
-    world.wait_until("select count(*) = 4 from seats").await;
-    let are_committed: Vec<bool> = commits.await.iter().map(Result::is_ok).collect();
-    assert_eq!(are_committed, [true, true, false, true, true]);
-    assert_eq!(world.taken().await, [1, 2, 4, 5]);
 }

@@ -18,6 +18,7 @@ use crate::driver::Postgres;
 use crate::support::{
     Plan, Plans, TIMEOUT, World, connect, fresh_folder, journal_of, no, take_seat, transaction,
 };
+use crate::unused_records::Service;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_promise_is_recorded_while_all_connections_for_commits_are_in_use() {
@@ -411,4 +412,57 @@ async fn with_a_data_folder_a_malformed_reservation_needs_no_connection() {
     let service = Postgres::connect_with(options).await.unwrap().reservation(Plans);
     let vote = service.prepare(transaction(1), "{".into()).now_or_never();
     assert!(matches!(vote, Some(Ok(Preparation::No { .. }))), "{vote:?}");
+}
+
+#[tokio::test]
+async fn a_journal_without_buckets_keeps_working() {
+    let world = World::new("unbucketed").await;
+    let create = "create table unanimo_participants (participant text collate \"C\" primary key, generation bigint not null, \
+                  position bigint not null, server_run bigint not null, is_confirmed boolean not null, cluster_identity text, \
+                  closed_below uuid)";
+    world.client.batch_execute(create).await.unwrap();
+    let service = Service::start(&world).await;
+    service.book(1).await;
+    service.book(2).await;
+    assert_eq!(service.journal.sync().await.unwrap().position.0, 3);
+    let below = transaction(9);
+    service.journal.close_below(below).await.unwrap();
+    assert_eq!(service.find(1).await, Lookup::Closed { below });
+}
+
+/// The server settles on a plan after five executions, here while the table has a single page.
+#[tokio::test]
+async fn cached_plans_skip_the_row_versions_that_an_old_snapshot_retains() {
+    let world = World::new("old_snapshot").await;
+    let dump = connect(&world.url).await;
+    let service = Service::start(&world).await;
+    let count_blocks = "create table blocks (fetched bigint);
+        create function count_blocks() returns trigger language plpgsql as $$ begin
+            assert current_setting('jit') = 'off';
+            insert into blocks values (tg_argv[0]::int * pg_stat_get_xact_blocks_fetched(tg_relid)); return null; end $$;
+        create trigger before_update before update on unanimo_participants execute function count_blocks('-1');
+        create trigger after_update after update on unanimo_participants execute function count_blocks('1');
+        alter table unanimo_participants set (autovacuum_enabled = off); analyze unanimo_participants";
+    world.client.batch_execute(count_blocks).await.unwrap();
+    for seat in 1..=16 {
+        service.book(seat).await;
+    }
+    dump.batch_execute("begin isolation level repeatable read; select 1")
+        .await
+        .unwrap();
+    let add_versions = "set enable_seqscan = off; set jit = off; do $$ begin for step in 1..5000 loop
+        update unanimo_participants set position = position + 256, bucket = step
+            where participant = 'test/old_snapshot' and bucket = step - 1;
+        end loop; end $$; delete from blocks";
+    world.client.batch_execute(add_versions).await.unwrap();
+    world
+        .wait_until("select max(bucket) = 5000 from unanimo_participants")
+        .await;
+    service.book(21).await;
+    let fetched = world
+        .client
+        .query_one("select sum(fetched)::int from blocks", &[])
+        .await;
+    let fetched: i32 = fetched.unwrap().get(0);
+    assert!((1..20).contains(&fetched), "{fetched} blocks");
 }
