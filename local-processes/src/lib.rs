@@ -6,8 +6,9 @@
 //! are for its `main`, and [`run_example`] is the `main` of an example. An [`EventLog`] keeps the events that a process has recorded, even
 //! if the process is killed.
 //!
-//! A [`Server`] is a private database server, [`PostgresServer`] or [`MariaDbServer`], or a private broker: [`KafkaServer`],
-//! [`NatsServer`], [`RabbitMqServer`], [`RedisServer`] or [`SqsServer`]. A [`PrometheusServer`] scrapes the metrics of the processes.
+//! A [`Server`] is a private database server, [`PostgresServer`] or [`MariaDbServer`] (also for MySQL), or a private broker:
+//! [`KafkaServer`], [`NatsServer`], [`RabbitMqServer`], [`RedisServer`] or [`SqsServer`]. A [`PrometheusServer`] scrapes the metrics of the
+//! processes.
 //!
 //! Left out: status queries and fault injection.
 
@@ -36,7 +37,7 @@ pub use ports::{NoFreePorts, PortBlock};
 pub use process_tree::children_of;
 pub use processes::Processes;
 pub use servers::kafka::KafkaServer;
-pub use servers::mariadb::MariaDbServer;
+pub use servers::mariadb::{Flavor, MariaDbServer};
 pub use servers::nats::NatsServer;
 pub use servers::postgres::PostgresServer;
 pub use servers::prometheus::PrometheusServer;

@@ -1,4 +1,7 @@
-//! A private MariaDB server, from the programs of the system's packages.
+//! A private MariaDB or MySQL server, from the installed programs.
+//!
+//! One suite of tests runs on both: [`MariaDbServer::start`] takes whichever comes first in `PATH`, and Debian's MariaDB if neither is
+//! there.
 
 use std::fs;
 use std::io::{Read as _, Write as _};
@@ -8,7 +11,7 @@ use std::process::{Command, Stdio};
 
 use nix::unistd::Uid;
 
-use super::server::{Product, Server, find_program, system};
+use super::server::{Product, Server, find_program, run, system};
 use super::template;
 use crate::ServerError;
 
@@ -28,15 +31,73 @@ const BEGIN: &str = "create database mysql;\nuse mysql;\nset @auth_root_socket=n
 /// The last bootstrap statement.
 const END: &str = "create database main;\n";
 
+/// The statements that complete a new MySQL server. It has only `root@localhost`, which matches no address without name resolution.
+const MYSQL_SETUP: &str = "create user root@'127.0.0.1';
+grant all on *.* to root@'127.0.0.1' with grant option;
+create database main;
+";
+
+/// The two servers that speak MySQL's protocol.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Flavor {
+    /// MariaDB, whose program is `mariadbd`.
+    MariaDb,
+    /// MySQL, whose program is `mysqld`.
+    MySql,
+}
+
+impl Flavor {
+    /// The flavor whose program comes first in `PATH`; MariaDB if neither is there.
+    pub fn under_test() -> Self {
+        let path = std::env::var_os("PATH").unwrap_or_default();
+        let flavor_in = |folder: PathBuf| {
+            let mut flavors = [Self::MariaDb, Self::MySql].into_iter();
+            flavors.find(|flavor| flavor.is_installed(&folder.join(flavor.program())))
+        };
+        std::env::split_paths(&path)
+            .find_map(flavor_in)
+            .unwrap_or(Self::MariaDb)
+    }
+
+    fn program(self) -> &'static str {
+        match self {
+            Self::MariaDb => "mariadbd",
+            Self::MySql => "mysqld",
+        }
+    }
+
+    fn find(self) -> Result<PathBuf, ServerError> {
+        let package = match self {
+            Self::MariaDb => "mariadb-server-core",
+            Self::MySql => {
+                "mysql-server, which only its unstable suite has; conda-forge has it under the same name"
+            }
+        };
+        find_program(self.program(), package, |program| self.is_installed(program))
+    }
+
+    fn is_installed(self, program: &Path) -> bool {
+        program.is_file()
+            && match self {
+                Self::MariaDb => find_system_tables(program).is_some(),
+                // MariaDB installs `mysqld` as another name of its own program.
+                Self::MySql => !program.with_file_name(Self::MariaDb.program()).exists(),
+            }
+    }
+}
+
 /// A server with the empty database `main`. It listens on the loopback interface, where `root` has no password.
 pub type MariaDbServer = Server<MariaDb>;
 
-/// The product MariaDB. Holds the path of the server's executable.
+/// The product MariaDB or MySQL.
 #[derive(Debug)]
-pub struct MariaDb(PathBuf);
+pub struct MariaDb {
+    flavor: Flavor,
+    program: PathBuf,
+}
 
 impl Product for MariaDb {
-    const PROGRAM: &'static str = "mariadbd";
+    const PROGRAM: &'static str = "mariadbd or mysqld";
 
     fn launch(server: &mut MariaDbServer) -> Result<(), ServerError> {
         let mut command = server.command();
@@ -44,39 +105,56 @@ impl Product for MariaDb {
         command.arg(format!("--port={}", server.port()));
         // Relative to the data folder, because a socket's path has a short maximum length.
         command.args(["--socket=socket", "--skip-name-resolve"]);
+        if server.flavor() == Flavor::MySql {
+            // The X protocol would listen on a fixed port, and the performance schema takes 200 MiB.
+            command.args(["--mysqlx=off", "--performance-schema=off"]);
+        }
         for (name, value) in server.settings() {
-            command.arg(format!("--{name}={value}"));
+            command.arg(server.option(name, value));
         }
         server.spawn(command, |server| accepts_connections(&server.address()))
     }
 }
 
 impl MariaDbServer {
-    /// Creates a server in this folder, which must not exist, and starts it. Blocks for about a second.
+    /// Creates a server of the flavor [under test](Flavor::under_test) in this folder, which must not exist, and starts it. Blocks for a
+    /// few seconds.
     pub fn start(folder: &Path, settings: &[(&str, &str)]) -> Result<Self, ServerError> {
-        let program = find_program(MariaDb::PROGRAM, "mariadb-server-core", |program| {
-            program.is_file() && find_system_tables(program).is_some()
-        })?;
-        let mut server = Self::in_new_folder(folder, MariaDb(program))?;
+        Self::start_as(Flavor::under_test(), folder, settings)
+    }
+
+    /// Like [`start`](Self::start), with this flavor.
+    pub fn start_as(flavor: Flavor, folder: &Path, settings: &[(&str, &str)]) -> Result<Self, ServerError> {
+        let program = flavor.find()?;
+        let mut server = Self::in_new_folder(folder, MariaDb { flavor, program })?;
         server.set(settings);
         let created = fs::create_dir(server.temporary());
         system("create the folder for temporary tables", created)?;
-        template::create_or_copy(&server.product.0, &server.data(), || {
-            server.create_system_tables()
+        template::create_or_copy(&server.product.program, &server.data(), || match flavor {
+            Flavor::MariaDb => server.create_system_tables(),
+            Flavor::MySql => server.initialize_mysql(),
         })?;
         server.restart()?;
         Ok(server)
     }
 
     /// Starts a server that writes its log only at commits, so that a kill loses all other changes. Its folder is a new one in `parent`,
-    /// which must not be in `/dev/shm`: there the server maps its log into memory, and a kill loses nothing.
+    /// which must not be in `/dev/shm`: there MariaDB maps its log into memory, and a kill loses nothing.
     pub fn start_without_background_flush(parent: &Path, name: &str) -> Result<Self, ServerError> {
         // Each update of persistent statistics is a commit.
-        let settings = [
+        let mut settings = vec![
             ("innodb-flush-log-at-timeout", "2700"),
             ("innodb-stats-persistent", "0"),
         ];
+        if Flavor::under_test() == Flavor::MySql {
+            settings.push(("innodb-log-writer-threads", "off"));
+        }
         Self::start(&parent.join(format!("{name}-{}", std::process::id())), &settings)
+    }
+
+    /// Whether the server is MariaDB or MySQL.
+    pub fn flavor(&self) -> Flavor {
+        self.product.flavor
     }
 
     /// The connection string for a database, as `root`.
@@ -86,7 +164,7 @@ impl MariaDbServer {
 
     /// The server's command line, with its data folder.
     fn command(&self) -> Command {
-        let mut command = Command::new(&self.product.0);
+        let mut command = Command::new(&self.product.program);
         // This option has to come first.
         command.arg("--no-defaults");
         if Uid::effective().is_root() {
@@ -96,16 +174,40 @@ impl MariaDbServer {
         // A separate folder, because a starting server would delete other servers' temporary tables in a shared one.
         command.arg(format!("--tmpdir={}", self.temporary().display()));
         // Small, because each new server writes the whole log file.
-        command.arg("--innodb-log-file-size=16M");
+        command.arg(self.option("innodb-log-file-size", "16M"));
+        if self.flavor() == Flavor::MySql {
+            // The defaults of Oracle's packages, from which conda-forge's build differs.
+            command.args([
+                "--character-set-server=utf8mb4",
+                "--collation-server=utf8mb4_0900_ai_ci",
+            ]);
+        }
         command.current_dir("/");
         command
     }
 
-    /// Creates the system tables, like `mariadb-install-db`, which is in another package.
+    /// A setting as an option of the command line. The size of the log may be given by MariaDB's name for both flavors.
+    fn option(&self, name: &str, value: &str) -> String {
+        match (self.flavor(), name) {
+            (Flavor::MySql, "innodb-log-file-size") => format!("--innodb-redo-log-capacity={value}"),
+            _ => format!("--{name}={value}"),
+        }
+    }
+
+    /// Creates the data of a MySQL server.
+    fn initialize_mysql(&self) -> Result<(), ServerError> {
+        let setup = self.folder().join("setup.sql");
+        system("write the first statements", fs::write(&setup, MYSQL_SETUP))?;
+        let mut command = self.command();
+        command.arg("--initialize-insecure");
+        run("mysqld", command.arg(format!("--init-file={}", setup.display())))
+    }
+
+    /// Creates MariaDB's system tables, like `mariadb-install-db`, which is in another package.
     fn create_system_tables(&self) -> Result<(), ServerError> {
         system("create the data folder", fs::create_dir(self.data()))?;
         let mut statements = BEGIN.as_bytes().to_vec();
-        for file in find_system_tables(&self.product.0).into_iter().flatten() {
+        for file in find_system_tables(&self.product.program).into_iter().flatten() {
             let action = format!("read {}", file.display());
             statements.extend(system(action, fs::read(file))?);
         }
@@ -135,7 +237,7 @@ impl MariaDbServer {
     }
 }
 
-/// Whether a server accepts connections at this address. MariaDB sends the first message.
+/// Whether a server accepts connections at this address. The server sends the first message.
 fn accepts_connections(address: &str) -> bool {
     let Ok(mut connection) = TcpStream::connect(address) else {
         return false;
@@ -169,7 +271,7 @@ mod tests {
         server.stop().unwrap();
         assert_eq!(server.process(), None);
         let log = fs::read_to_string(server.log()).unwrap();
-        assert!(log.trim_end().ends_with("Shutdown complete"), "{log}");
+        assert!(log.contains("Shutdown complete"), "{log}");
         server.restart().unwrap();
         let error = MariaDbServer::start(&folder, &[]).unwrap_err();
         assert!(matches!(error, ServerError::System { .. }), "{error}");
