@@ -2,7 +2,6 @@
 
 mod batch_admission;
 mod cancelled_call;
-mod confirm_priority;
 mod confirm_queue;
 mod decision;
 mod decision_statements;
@@ -17,8 +16,7 @@ use std::time::Duration;
 use mysql_async::Params;
 use serde::de::DeserializeOwned;
 use tokio::time::timeout_at;
-use unanimo_core::{BUSY, HoldId, Vote, holds_of};
-use unanimo_participant::database::HoldSearch;
+use unanimo_core::{HoldId, Vote, holds_of};
 use unanimo_participant::shared_journal::SharedJournal;
 use unanimo_participant::{
     BindingTable, Bytes, Durable, Preparation, ResourceError, ResourceManager, Settlement, TransactionId,
@@ -28,13 +26,12 @@ use crate::bindings::Bindings;
 use crate::branch::branches::Branch;
 use crate::branch::database::Database;
 use crate::connections::deadline::with_timeout;
-use crate::connections::failure::{BoxError, ENDED, Failure};
+use crate::connections::failure::{BoxError, Failure};
 use crate::connections::session::{RELEASE_GUARD, Start};
 use crate::connections::sql::Sql;
 use crate::hold_table;
 use crate::names::Redo;
 use crate::table;
-use confirm_priority::{ConfirmPriority, RunningReserve};
 use decision_statements::{DecisionStatements, key};
 use group_commit::GroupCommit;
 pub use holds::Holds;
@@ -109,8 +106,7 @@ pub trait Reservation: Send + Sync + 'static {
     ///
     /// Group commit suits a quick `confirm` on rows that are rarely contended, and a service that rarely refuses:
     ///
-    /// - The linger delays the visibility of effects, also to `reserve`. After a final No, `reserve` runs again after the waiting confirms
-    ///   of its own process. It can still miss those of other processes.
+    /// - The linger delays the visibility of effects, also to `reserve`, and the answer to an initiator that waits for them.
     /// - In a batch, `confirm` gets error 1205 instead of waiting for a lock. After any error the batch rolls back, and its confirms run
     ///   again individually. Batching backs off while batches keep failing. A `confirm` must release its `GET_LOCK` after an error, too.
     /// - A faulty `confirm` affects its whole batch. If it hangs, the batch waits. If it commits, or succeeds after a rollback or a
@@ -131,7 +127,6 @@ pub struct Reservations<R> {
 /// The state that all decisions of a process share.
 struct Decisions {
     statements: DecisionStatements,
-    priority: ConfirmPriority,
     group_commit: GroupCommit,
 }
 
@@ -159,7 +154,6 @@ impl<R: Reservation> Reservations<R> {
             service: Arc::new(service),
             decisions: Arc::new(Decisions {
                 statements: DecisionStatements::new(database.names()),
-                priority: ConfirmPriority::default(),
                 group_commit: GroupCommit::new(database.names()),
             }),
             database,
@@ -168,27 +162,6 @@ impl<R: Reservation> Reservations<R> {
 
     fn journal(&self) -> ReservationJournal {
         ReservationJournal::new(&self.database)
-    }
-
-    /// Removes the possible causes of a final No: waits for the deferred confirms and, if `needs_resources`, releases expired holds. None
-    /// if the reserve is not to be retried.
-    async fn prepare_retry(
-        &self,
-        refused: RunningReserve,
-        reason: &str,
-        needs_resources: bool,
-    ) -> Option<HoldSearch> {
-        // Retrying a reserve that has ended its SQL transaction would repeat its committed changes.
-        if reason.starts_with(BUSY) || reason.starts_with(ENDED) {
-            return None;
-        }
-        self.decisions.group_commit.flush();
-        let has_overtaken = self.decisions.priority.wait_for_overtaken(refused).await;
-        let search = match needs_resources {
-            true => self.make_room(reason).await,
-            false => None,
-        };
-        search.or(has_overtaken.then_some(HoldSearch::Complete))
     }
 
     async fn reserve(&self, transaction: TransactionId, bytes: Bytes) -> Result<Preparation, ResourceError> {
@@ -281,13 +254,15 @@ impl<R: Reservation> ResourceManager for Reservations<R> {
         transaction: TransactionId,
         operation: Bytes,
     ) -> Result<Preparation, ResourceError> {
-        let running = self.decisions.priority.begin_reserve();
         let vote = self.reserve(transaction, operation.clone()).await?;
         let Preparation::No { reason } = &vote else {
             return Ok(vote);
         };
-        let needs_resources = matches!(Self::read(&operation), Ok(Request::Operation(_)));
-        let Some(search) = self.prepare_retry(running, reason, needs_resources).await else {
+        // Expired holds cannot be the reason if the operation needs no new resources.
+        if !matches!(Self::read(&operation), Ok(Request::Operation(_))) {
+            return Ok(vote);
+        }
+        let Some(search) = self.make_room(reason).await else {
             return Ok(vote);
         };
         Ok(match self.reserve(transaction, operation).await? {

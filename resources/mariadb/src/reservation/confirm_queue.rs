@@ -67,11 +67,6 @@ impl ConfirmQueue {
         reported.await.unwrap_or(BatchOutcome::Unknown)
     }
 
-    /// Ends the linger of the open batch.
-    pub(super) fn flush(&self) {
-        *self.open_batch() = None;
-    }
-
     fn push(&self, mut own: QueuedConfirm) -> Option<BatchLeader> {
         let mut open = self.open_batch();
         if let Some(batch) = &*open {
@@ -113,7 +108,7 @@ impl BatchLeader {
 #[cfg(test)]
 mod tests {
     use futures::future::{join, join_all};
-    use tokio::time::{Instant, sleep};
+    use tokio::time::Instant;
     use unanimo_core::Timestamp;
 
     use super::BatchOutcome::{Committed, Unknown};
@@ -136,18 +131,12 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_batch_runs_when_it_is_full_or_flushed_or_has_lingered() {
+    async fn a_batch_runs_when_it_is_full_or_has_lingered() {
         let queue = ConfirmQueue::default();
         let full = join_all((0..16).map(|number| confirm(&queue, number))).await;
         assert_eq!(full, [(Committed, 0); 16]);
         let partial = join_all((16..18).map(|number| confirm(&queue, number))).await;
         assert_eq!(partial, [(Committed, 10); 2]);
-        let flushing = async {
-            sleep(LINGER / 2).await;
-            queue.flush();
-        };
-        let (outcomes, ()) = join(join_all([20, 21].map(|number| confirm(&queue, number))), flushing).await;
-        assert_eq!(outcomes, [(Committed, 5); 2]);
     }
 
     #[tokio::test(start_paused = true)]

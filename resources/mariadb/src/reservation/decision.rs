@@ -26,10 +26,8 @@ impl<R: Reservation> Reservations<R> {
             .confirm_linger()
             .filter(|_| self.decisions.group_commit.admit(transaction))
         else {
-            let _deferred = self.decisions.priority.begin_confirm().await;
             return self.end(transaction, End::Confirm).await;
         };
-        let _deferred = self.decisions.priority.defer();
         match self.confirm_in_batch(transaction, linger).await {
             BatchOutcome::Committed => Ok(true),
             BatchOutcome::Ended => Err(self.partly_applied(transaction)),

@@ -59,11 +59,6 @@ impl GroupCommit {
         self.admission.forget(transaction);
     }
 
-    /// Ends the linger of the open batch.
-    pub(super) fn flush(&self) {
-        self.queue.flush();
-    }
-
     /// Ends batching for this run.
     pub(super) fn disable(&self, participant: &ParticipantId) {
         if !self.admission.is_disabled() {

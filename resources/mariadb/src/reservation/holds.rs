@@ -18,7 +18,7 @@ use super::{Reservation, Reservations};
 use crate::branch::database::Database;
 use crate::checks::{create_table, warn_of_connection_limits, with_check_timeout};
 use crate::connections::deadline::{TIMEOUT, unavailable, with_timeout};
-use crate::connections::failure::{BoxError, Failure};
+use crate::connections::failure::{BoxError, ENDED, Failure};
 use crate::connections::session::{BEGIN, RELEASE_GUARD, ROLLBACK, Session};
 use crate::connections::sql::Sql;
 use crate::hold_table;
@@ -77,12 +77,11 @@ impl<R: Reservation> Holds<R> {
             Ok(operation) => operation,
             Err(error) => return Ok(Vote::no(format!("malformed operation: {error}"))),
         };
-        let running = self.reservations.decisions.priority.begin_reserve();
         let vote = self.reserve(hold, &bytes, &operation, time).await?;
         let Vote::No { reason } = &vote else {
             return Ok(vote);
         };
-        let Some(search) = self.reservations.prepare_retry(running, reason, true).await else {
+        let Some(search) = self.reservations.make_room(reason).await else {
             return Ok(vote);
         };
         Ok(match self.reserve(hold, &bytes, &operation, time).await? {
@@ -253,8 +252,12 @@ impl<R: Reservation> Reservations<R> {
         Ok(())
     }
 
-    /// Releases expired holds if they may have caused a refusal with this reason.
+    /// Releases expired holds if they may have caused a refusal with this reason. None if the reserve is not to be retried.
     pub(super) async fn make_room(&self, reason: &str) -> Option<HoldSearch> {
+        // Retrying a reserve that has ended its SQL transaction would repeat its committed changes.
+        if reason.starts_with(ENDED) {
+            return None;
+        }
         self.database
             .hold_expiry()
             .make_room(reason, self.end_expired())

@@ -8,7 +8,7 @@ use futures::future::{join, join_all};
 use metrics_util::debugging::{DebugValue, DebuggingRecorder};
 use mysql_async::prelude::Queryable as _;
 use tokio::sync::Notify;
-use tokio::time::{Instant, advance, resume};
+use tokio::time::{advance, resume};
 use unanimo_mariadb::{BoxError, MariaDb, Reservation, Reservations, Sql, Vote};
 use unanimo_participant::{Bytes, ResourceError, ResourceManager as _};
 
@@ -441,27 +441,15 @@ async fn a_batch_scans_no_other_reservations() {
 }
 
 #[tokio::test]
-async fn a_refused_reserve_or_hold_ends_the_linger_and_is_retried() {
-    let deliver = "update stock set free = free + 1 where item = 'lamp'";
-    let shop = BatchingShop::start(
-        World::new("batch_refusal").await,
-        false,
-        &[&[deliver], &[deliver]],
-    )
-    .await;
-    shop.world.run("update stock set free = 0").await;
-    let (_clock, begun) = (freeze_clock(), Instant::now());
-    join(shop.commit(0), yes(&shop.manager, 2, take_lamp())).await;
+async fn the_order_of_a_hold_is_confirmed_in_a_batch() {
+    let shop = BatchingShop::start(World::new("batch_hold").await, false, &[&[SELL]]).await;
     let (holds, cart) = (shop.manager.holds().await.unwrap(), id("cart"));
-    let holding = async { assert_eq!(holds.hold(&cart, take_lamp(), HOUR).await.unwrap(), Vote::Yes) };
-    join(shop.commit(1), holding).await;
-    assert_eq!(begun.elapsed(), Duration::ZERO);
-    resume();
-    yes(&shop.manager, 3, order(&cart)).await;
-    yes(&shop.manager, 4, confirming(&[SELL])).await;
-    assert_eq!(shop.commit_together(2..5).await, [Committed; 3]);
+    assert_eq!(holds.hold(&cart, take_lamp(), HOUR).await.unwrap(), Vote::Yes);
+    yes(&shop.manager, 1, order(&cart)).await;
+    yes(&shop.manager, 2, take_lamp()).await;
+    assert_eq!(shop.commit_together(0..3).await, [Committed; 3]);
     assert_eq!(shop.sold().await, (1, 0));
-    assert_eq!(shop.world.lamps().await, (0, 2));
+    assert_eq!(shop.world.lamps().await, (18, 2));
 }
 
 #[tokio::test]

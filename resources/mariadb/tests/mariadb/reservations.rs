@@ -9,8 +9,7 @@ use unanimo_participant::{Bytes, Preparation, ResourceError, ResourceManager as 
 
 use crate::reserving_processes::ReservingProcess;
 use crate::support::{
-    Script, TIMEOUT, World, commit, connect_with_retry, freeze_clock, no, start_server, take_lamp,
-    transaction, vote, yes,
+    Script, TIMEOUT, World, commit, connect_with_retry, no, start_server, take_lamp, transaction, vote, yes,
 };
 
 #[tokio::test]
@@ -50,29 +49,6 @@ async fn reservations_hold_no_row_locks_in_doubt() {
         .await
         .expect("no deadlock");
     assert_eq!(world.lamps().await, (0, 20));
-}
-
-#[tokio::test]
-async fn a_reserve_overtakes_a_confirm_and_is_retried_if_it_depends_on_it() {
-    let world = World::new("overtaking").await;
-    let manager = world.reserving().await;
-    let mut delivery = Script::new(&[]);
-    delivery.confirm = vec!["update stock set free = free + 5 where item = 'lamp'".to_owned()];
-    let _clock = freeze_clock();
-    for (number, change, left) in [(1, "0", 5), (3, "free - 9", 1)] {
-        let redo = yes(&manager, number, delivery.bytes()).await;
-        // A slow reserve, which would lose a race with the confirm.
-        let take = Script::new(&[
-            "do sleep(0.1)",
-            &format!("update stock set free = {change} where item = 'lamp'"),
-        ]);
-        join(
-            commit(&manager, number, redo),
-            yes(&manager, number + 1, take.bytes()),
-        )
-        .await;
-        assert_eq!(world.lamps().await, (left, 0), "{change}");
-    }
 }
 
 #[tokio::test]
