@@ -12,8 +12,9 @@ use crate::manager::{ConnectError, parse};
 
 /// Enables autocommit, whatever the server's default is. Also sets an idle timeout, so that the server ends the transaction of a client
 /// whose machine or network has failed. Otherwise the transaction would keep its locks for hours, until TCP times out.
-const SETTINGS: &str = "set autocommit = 1, \
-     idle_transaction_timeout = if(@@idle_transaction_timeout = 0, 300, @@idle_transaction_timeout)";
+const SETTINGS: &str = "set autocommit = 1 \
+     /*M! , idle_transaction_timeout = if(@@idle_transaction_timeout = 0, 300, @@idle_transaction_timeout) */ \
+     /*!80000 , wait_timeout = cast(least(@@wait_timeout, 300) as unsigned) */";
 
 /// Opens connections for a service's own SQL, such as its migrations. It connects like a participant: with TLS to remote servers, and with
 /// the current password and certificates. The driver's `Conn::from_url` uses plain text by default, and refuses `mariadb:` and `ssl_ca`.
@@ -49,7 +50,7 @@ impl Connector {
     }
 
     /// A new connection with autocommit. Unless the server has its own `idle_transaction_timeout`, it closes the connection if a
-    /// transaction is idle for five minutes.
+    /// transaction is idle for five minutes. MySQL lacks that setting, and closes any connection that is idle for so long.
     ///
     /// # Errors
     ///

@@ -24,26 +24,35 @@ pub(crate) const CREATE: &str = "create table if not exists unanimo_holds (
 
 pub(crate) fn insert(names: &Names, hold: &HoldId, operation: &[u8], time: Duration) -> String {
     format!(
-        "insert into {TABLE} values ('{}', '{hold}', {}, utc_timestamp(6) + interval {} microsecond, null)",
+        "insert into {TABLE} values ('{}', '{hold}', {}, {}, null)",
         names.owner(),
         bytes_literal(operation),
-        time.min(Hold::MAX_TIME).as_micros()
+        expiry(time)
     )
 }
 
 /// Renews an existing hold without ever shortening it, and reads whether it has this operation. The additional microsecond makes the server
 /// report a changed row even if the expiry stays the same.
 ///
-/// If the hold is new, reads nothing, and locks its key by inserting and deleting a row: a locking read would lock a gap. The row must not
+/// If the hold is new, reads nothing, and locks its key by inserting and deleting a row: a locking read alone would lock a gap. The row must not
 /// stay, because a `reserve` that runs its own commit and then fails would create the hold.
 pub(crate) fn renew_or_lock(names: &Names, hold: &HoldId, operation: &[u8], time: Duration) -> String {
+    let (row, expires) = (row_filter(names, hold), expiry(time));
     format!(
-        "{} on duplicate key update expires = greatest(values(expires), expires + interval 1 microsecond); \
-         if row_count() = 1 then {}; else select operation = {} from {TABLE} where {}; end if",
-        insert(names, hold, b"placeholder", time),
-        delete(names, hold),
-        bytes_literal(operation),
-        row_filter(names, hold)
+        "insert into {TABLE} values ('{}', '{hold}', {EMPTY}, {expires}, 'placeholder') \
+         on duplicate key update expires = greatest({expires}, expires + interval 1 microsecond); \
+         select operation = {} from {TABLE} where {row} and not (transaction <=> 'placeholder') for update; \
+         delete from {TABLE} where {row} and transaction = 'placeholder'",
+        names.owner(),
+        bytes_literal(operation)
+    )
+}
+
+/// An expression for the end of a hold that lasts this long from now.
+fn expiry(time: Duration) -> String {
+    format!(
+        "utc_timestamp(6) + interval {} microsecond",
+        time.min(Hold::MAX_TIME).as_micros()
     )
 }
 

@@ -1,4 +1,4 @@
-//! Lets a service with a MariaDB database take part in Unanimo transactions.
+//! Lets a service with a MariaDB or MySQL database take part in Unanimo transactions.
 //!
 //! ```no_run
 //! use serde::Deserialize;
@@ -58,6 +58,7 @@ mod branch;
 mod checks;
 mod connections;
 mod connector;
+mod flavor;
 mod hold_table;
 mod journal;
 mod manager;

@@ -47,12 +47,12 @@ pub enum ConnectError {
     /// XA was requested for a participant without a data folder. Such a participant shares its journal with other processes through the
     /// database, but they could not read a record in a prepared XA branch, whose changes are invisible until the decision.
     #[error(
-        "MariaDB's XA needs a participant with a data folder: configure one (ParticipantOptions::new), or use MariaDb::reservation"
+        "XA needs a participant with a data folder: configure one (ParticipantOptions::new), or use MariaDb::reservation"
     )]
     XaWithoutFolder,
 }
 
-/// A MariaDB server that can keep the promises of a participant. Two methods turn it into the participant's resource manager.
+/// A MariaDB or MySQL server that can keep the promises of a participant. Two methods turn it into the participant's resource manager.
 ///
 /// | | [`reservation`](Self::reservation) | [`xa`](Self::xa) |
 /// |---|---|---|
@@ -118,16 +118,17 @@ impl MariaDb {
             options.password_file.clone(),
         )?;
         let target = Arc::new(target);
+        let mut connection = target.connect().await?;
+        let connections = options.max_connections();
+        let flavor = with_check_timeout(check(&mut connection, connections, options.shares_journal)).await?;
         let names = Names {
             cluster: options.cluster.clone(),
             participant: options.participant.clone(),
             database,
             incarnation: Incarnation::random(),
             shares_journal: options.shares_journal,
+            flavor,
         };
-        let mut connection = target.connect().await?;
-        let connections = options.max_connections();
-        with_check_timeout(check(&mut connection, connections, options.shares_journal)).await?;
         Ok(Self {
             options,
             names,
@@ -140,7 +141,7 @@ impl MariaDb {
     pub fn reservation<R: Reservation>(self, service: R) -> Reservations<R> {
         tracing::info!(
             participant = %self.names.participant,
-            "MariaDB participant with reservations; arbitrary SQL and interactive transactions need MariaDb::xa"
+            "participant with reservations; arbitrary SQL and interactive transactions need MariaDb::xa"
         );
         let database = Arc::new(Database::new(
             &self.options,
@@ -157,12 +158,13 @@ impl MariaDb {
     ///
     /// # Errors
     ///
-    /// The server belongs to a Galera cluster, which does not support XA, or the participant has no data folder.
+    /// The server belongs to a Galera cluster, which does not support XA; a user of MySQL lacks the privilege `XA_RECOVER_ADMIN`; or the
+    /// participant has no data folder.
     pub async fn xa(self) -> Result<Xa, ConnectError> {
         if self.names.shares_journal {
             return Err(ConnectError::XaWithoutFolder);
         }
-        with_check_timeout(check_xa(&mut self.target.connect().await?)).await?;
+        with_check_timeout(check_xa(&mut self.target.connect().await?, self.names.flavor)).await?;
         let database = Database::new(&self.options, self.names, self.target, Promises::Prepared);
         let branches = Arc::new(XaBranches::new(Arc::new(database)));
         spawn_sweeps(&branches, self.options.sweep_pause);

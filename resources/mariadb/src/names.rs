@@ -4,6 +4,8 @@ use std::fmt;
 
 use unanimo_participant::{Bytes, ClusterId, ParticipantId, TransactionId};
 
+use crate::flavor::Flavor;
+
 /// Maximum length of the name of a lock, and of each part of an XA id.
 const NAME_BYTES: usize = 64;
 
@@ -83,6 +85,8 @@ pub(crate) struct Names {
     pub(crate) incarnation: Incarnation,
     /// Whether several processes serve the participant. If so, a starting process must not end all of the participant's connections.
     pub(crate) shares_journal: bool,
+    /// The server at which the names are used.
+    pub(crate) flavor: Flavor,
 }
 
 impl Names {
@@ -143,7 +147,9 @@ impl Names {
     /// embed the name unescaped. A name that is changed or truncated ends with a hash, so that names stay distinct.
     fn shortened(&self, max_bytes: usize) -> String {
         let name = format!("{}/{}", self.owner(), self.database);
-        let is_plain = |c: &char| c.is_ascii_alphanumeric() || "-_./".contains(*c);
+        // MySQL would take the locks of `Shop` for those of `shop`.
+        let is_folded = |c: &char| self.flavor == Flavor::MySql && c.is_ascii_uppercase();
+        let is_plain = |c: &char| (c.is_ascii_alphanumeric() || "-_./".contains(*c)) && !is_folded(c);
         if name.len() <= max_bytes && name.chars().all(|c| is_plain(&c)) {
             return name;
         }
@@ -171,6 +177,7 @@ mod tests {
             database: "it's".to_owned(),
             incarnation: Incarnation(0xab),
             shares_journal: false,
+            flavor: Flavor::MariaDb,
         }
     }
 

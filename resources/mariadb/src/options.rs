@@ -30,20 +30,22 @@ pub struct MariaDbOptions {
     /// Requires reservations. Default: as in the participant's options.
     pub shares_journal: bool,
     /// Maximum connections for operations. With XA, an interactive transaction occupies a connection from its first operation to its vote.
-    /// A prepared branch keeps its connection until the decision, unless the pool runs out. Default 16.
+    /// On MariaDB a prepared branch keeps its connection until the decision, unless the pool runs out. Default 16.
     pub connections: usize,
     /// Maximum connections for commits, aborts and recovery, which operations never use. While more than four decisions per connection
     /// are queued, new reservations wait. Default 8.
     pub finishing_connections: usize,
-    /// Lock timeout of an operation's statements, in whole seconds; with zero they do not wait. After a timeout the vote is No, and a
-    /// retry may succeed. Default 1 s. It should be short, because no database detects a deadlock between two services.
+    /// Lock timeout of an operation's statements, in whole seconds; with zero they do not wait, but MySQL waits a second. After a
+    /// timeout the vote is No, and a retry may succeed. Default 1 s. It should be short, because no database detects a deadlock between two
+    /// services.
     pub lock_timeout: Duration,
     /// Timeout of each attempt of a transaction's operation, including the wait for a connection. Default 10 s. That wait may take half of
     /// it, and at most half of the time until the transaction's deadline. Each step of a hold has a fixed timeout of 30 s, and a
     /// fixed lock timeout of 10 s. A login in progress is not interrupted: each of its steps may take 5 s.
     pub operation_timeout: Duration,
     /// Idle timeout for the SQL transaction of an interactive transaction, in whole seconds. After it the server rolls back, even if the
-    /// service hangs. Default: the participant's [`joined_for_at_most`](ParticipantOptions::joined_for_at_most) plus ten seconds.
+    /// service hangs; MySQL also closes pooled connections that are idle for so long. Default: the participant's
+    /// [`joined_for_at_most`](ParticipantOptions::joined_for_at_most) plus ten seconds.
     pub idle_timeout: Duration,
     /// A file with the password, read for each new connection, so that password rotation needs no restart. Default none.
     pub password_file: Option<PathBuf>,

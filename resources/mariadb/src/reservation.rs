@@ -102,7 +102,8 @@ pub trait Reservation: Send + Sync + 'static {
     ) -> impl Future<Output = Result<(), BoxError>> + Send;
 
     /// Enables group commit: a [`confirm`](Self::confirm) lingers this long, and up to 16 confirms share an SQL transaction and its forced
-    /// write. 10 ms is a good start. The default, `None`, gives each confirm its own SQL transaction.
+    /// write. 10 ms is a good start. The default, `None`, gives each confirm its own SQL transaction. So does MySQL, on which a batch would
+    /// have to wait for locks.
     ///
     /// Group commit suits a quick `confirm` on rows that are rarely contended, and a service that rarely refuses:
     ///
@@ -329,7 +330,7 @@ impl<R: Reservation> ResourceManager for Reservations<R> {
         }
         self.database.take_over().await?;
         self.database.end_interrupted().await?;
-        if !self.database.recover().await?.is_empty() {
+        if self.database.has_xa_branches().await? {
             return Err(ResourceError::unavailable(
                 "an earlier run has left XA branches, which would keep their locks: run the service with MariaDb::xa until all \
                  its transactions have ended",

@@ -6,6 +6,7 @@
 use mysql_async::Params;
 use unanimo_participant::TransactionId;
 
+use crate::flavor::Flavor;
 use crate::names::Names;
 
 pub(crate) const TABLE: &str = "unanimo_branches";
@@ -74,6 +75,14 @@ pub(crate) fn lock_mark(names: &Names, transaction: TransactionId) -> String {
     )
 }
 
+/// Like [`lock_mark`], for all marks of the participant. `count(*)` would not do, because MySQL may count without locks.
+pub(crate) fn lock_marks(names: &Names) -> String {
+    format!(
+        "select max(commits) from {TABLE} where participant = '{}' for update nowait",
+        names.owner()
+    )
+}
+
 /// Adds a mark that belongs to no transaction, unless it exists. The next run deletes it with the other marks of this run.
 pub(crate) fn insert_placeholder(names: &Names) -> String {
     let (participant, incarnation) = (names.owner(), names.incarnation);
@@ -138,8 +147,12 @@ pub(crate) fn delete_by_key(
     condition: &str,
 ) -> String {
     let listed = serde_json::Value::from(transactions).to_string();
+    let hint = match names.flavor {
+        Flavor::MariaDb => "",
+        Flavor::MySql => "/*+ set_var(sql_safe_updates = 0) */",
+    };
     format!(
-        "set statement sql_safe_updates = 0 for delete mark from json_table(convert({} using ascii), '$[*]' \
+        "/*M! set statement sql_safe_updates = 0 for */ delete {hint} mark from json_table(convert({} using ascii), '$[*]' \
          columns (id char(36) character set ascii collate ascii_bin path '$')) listed \
          straight_join {table} mark force index (primary) on mark.participant = '{}' and mark.transaction = listed.id \
          where {condition}",

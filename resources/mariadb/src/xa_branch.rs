@@ -1,14 +1,17 @@
 //! XA branches at the server, from `XA START` to their end.
 //!
-//! A prepared branch stays attached to its connection: an `XA COMMIT` from another connection fails with error 1397, although `XA RECOVER`
-//! lists the branch. If the connection is reset, an `XA COMMIT` from another one returns OK, but commits nothing, and the rows stay locked
-//! until the server restarts. So the preparing connection must either end the branch itself, or be closed before another connection ends
-//! the branch.
+//! On MariaDB a prepared branch stays attached to its connection: an `XA COMMIT` from another connection fails with error 1397, although
+//! `XA RECOVER` lists the branch. If the connection is reset, an `XA COMMIT` from another one returns OK, but commits nothing, and the rows
+//! stay locked until the server restarts. So the preparing connection must either end the branch itself, or be closed before another
+//! connection ends the branch.
+//!
+//! MySQL detaches the branch at `XA PREPARE`. Its connection returns to the pool at once, and any connection can end the branch.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use mysql_async::Row;
 use tokio::time::{Instant, sleep, timeout_at};
 use unanimo_core::{BUSY, Vote};
 use unanimo_participant::{Durable, Preparation, ResourceError, TransactionId};
@@ -20,6 +23,7 @@ use crate::connections::deadline::{unavailable, with_timeout};
 use crate::connections::failure::{BoxError, Failure};
 use crate::connections::session::{RELEASE_GUARD, SET_GUARD, Session};
 use crate::connections::sql::Sql;
+use crate::flavor::Flavor;
 use crate::names::{Incarnation, Redo};
 use crate::table;
 
@@ -107,16 +111,24 @@ impl XaBranches {
         let xa_id = self.xa_id(transaction);
         let mark = table::insert_mark(self.database.names(), transaction);
         let prepare = format!("{RELEASE_GUARD}; {mark}; xa end {xa_id}; xa prepare {xa_id}");
-        if let Err(failure) = with_timeout(session.run(&prepare)).await? {
+        if let Err(failure) = with_timeout(session.run_to_commit(&prepare)).await? {
             let reason = failure.into_reason()?;
             self.roll_back_open(transaction, session).await?;
             call.finish(None);
             return Ok(Preparation::No { reason });
         }
-        call.finish(Some(Branch::Promised(Some(session))));
-        // Called after `finish`, which makes this connection closable. An operation may already be waiting for the pool, because it
-        // found no connection to close.
-        self.detach_one_prepared().await;
+        match self.database.names().flavor {
+            Flavor::MariaDb => {
+                call.finish(Some(Branch::Promised(Some(session))));
+                // Called after `finish`, which makes this connection closable. An operation may already be waiting for the pool, because
+                // it found no connection to close.
+                self.detach_one_prepared().await;
+            }
+            Flavor::MySql => {
+                call.finish(Some(Branch::Promised(None)));
+                session.end();
+            }
+        }
         let redo = Redo::Prepared(self.database.names().incarnation).to_bytes();
         Ok(Preparation::Yes { redo })
     }
@@ -128,7 +140,7 @@ impl XaBranches {
         incarnation: Incarnation,
     ) -> Result<Durable, ResourceError> {
         let branch = self.database.names().branch(transaction, incarnation);
-        if !self.end_on_own_connection(transaction, "commit", &branch).await {
+        if !self.end_directly(transaction, "commit", &branch).await {
             self.end_on_other_connection(transaction, "commit", &branch)
                 .await?;
             // If the branch is missing, an earlier call has committed it, or it was rolled back by hand. An OK does not prove the commit
@@ -136,7 +148,7 @@ impl XaBranches {
             if !self.database.rewrite_mark(transaction).await? {
                 self.database.branches().remove(transaction);
                 return Err(ResourceError::promise_lost(format!(
-                    "MariaDB has neither the prepared branch {branch} nor its mark"
+                    "the server has neither the prepared branch {branch} nor its mark"
                 )));
             }
         }
@@ -168,7 +180,7 @@ impl XaBranches {
         }
         self.database.branches().expect_rollback(transaction);
         let xa_id = self.xa_id(transaction);
-        if !self.end_on_own_connection(transaction, "rollback", &xa_id).await {
+        if !self.end_directly(transaction, "rollback", &xa_id).await {
             let mut prepared = self.database.recover().await?.into_iter();
             let listed = prepared.find(|(listed, _)| *listed == transaction);
             // The branch may exist although it is not listed: an earlier attempt may have removed its XA id without rolling it back.
@@ -204,12 +216,17 @@ impl XaBranches {
             .await
     }
 
-    /// Ends a branch on the connection that has prepared it. Returns false if this is not possible.
-    async fn end_on_own_connection(&self, transaction: TransactionId, verb: &str, branch: &str) -> bool {
+    /// Ends a branch with a single statement whose OK proves the result: on MariaDB that takes the connection that has prepared the
+    /// branch. Returns false if this is not possible.
+    async fn end_directly(&self, transaction: TransactionId, verb: &str, branch: &str) -> bool {
+        let end = format!("xa {verb} {branch}");
+        if self.database.names().flavor == Flavor::MySql {
+            return self.database.execute::<Row>(&end).await.is_ok();
+        }
         let Some(session) = self.database.branches().take_prepared(transaction) else {
             return false;
         };
-        let ended = with_timeout(session.run(&format!("xa {verb} {branch}"))).await;
+        let ended = with_timeout(session.run(&end)).await;
         if matches!(ended, Ok(Ok(()))) {
             session.end();
             return true;
@@ -248,6 +265,9 @@ impl XaBranches {
             let mut names = listed
                 .map(|(transaction, incarnation)| self.database.names().branch(transaction, incarnation));
             let cause = match names.any(|listed| listed == branch) {
+                _ if self.database.names().flavor == Flavor::MySql => {
+                    "another connection is preparing or ending it"
+                }
                 true => {
                     "the connection that prepared it is still open. If it belongs to another process with this participant's \
                      name, end that process"

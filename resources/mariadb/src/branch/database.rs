@@ -15,17 +15,20 @@ use unanimo_participant::{Preparation, ResourceError, TransactionId};
 use super::branches::{Branches, Call};
 use super::kill::end_connections;
 use crate::connections::connection::{ConnectionError, Target};
-use crate::connections::deadline::{TIMEOUT, statement_timed_out, try_with_timeout, unavailable};
+use crate::connections::deadline::{
+    TIMEOUT, statement_timed_out, try_with_timeout, unavailable, with_timeout,
+};
 use crate::connections::failure::Failure;
 use crate::connections::pool::Pool;
 use crate::connections::session::{BEGIN, ROLLBACK, Session, Start};
+use crate::flavor::{Flavor, YEAR};
 use crate::journal::{Journal, tables};
 use crate::names::{Incarnation, Names};
 use crate::options::MariaDbOptions;
 use crate::table;
 
 /// Upper limit for configured timeouts: the server accepts a year at most, and `Duration::MAX` overflows an instant.
-const MAX_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
+const MAX_TIMEOUT: Duration = Duration::from_secs(YEAR as u64);
 
 /// The lock timeouts of the connections for decisions and holds.
 pub(crate) const DECISION_LOCK_TIMEOUTS: &str = "innodb_lock_wait_timeout = 10, lock_wait_timeout = 10";
@@ -73,22 +76,25 @@ impl Database {
         promises: Promises,
     ) -> Self {
         let [lock, idle] = [options.lock_timeout, options.idle_timeout]
-            .map(|timeout| timeout.min(MAX_TIMEOUT).as_secs_f64().ceil());
+            .map(|timeout| timeout.min(MAX_TIMEOUT).as_secs_f64().ceil() as u64);
+        let flavor = names.flavor;
         // Autocommit is off because a deadlock ends the SQL transaction, and autocommit would then commit each later statement of the
         // operation.
         let operations = format!(
-            "set autocommit = 0, innodb_lock_wait_timeout = {lock}, lock_wait_timeout = {lock}, idle_transaction_timeout = {idle}"
+            "set autocommit = 0, {}, {}",
+            flavor.lock_timeouts(lock),
+            flavor.idle_timeout(idle)
         );
         // Without autocommit, the server refuses to end an XA branch that another connection has prepared.
         let autocommit = u8::from(matches!(promises, Promises::Prepared));
         // The idle timeout releases the row locks if this machine fails. Holds keep the server's isolation level, because they run the same
         // `reserve` as operations, which may rely on gap locks.
         let holds = format!(
-            "set autocommit = {autocommit}, {DECISION_LOCK_TIMEOUTS}, idle_transaction_timeout = {}",
-            TIMEOUT.as_secs()
+            "set autocommit = {autocommit}, {DECISION_LOCK_TIMEOUTS}, {}",
+            flavor.idle_timeout(TIMEOUT.as_secs())
         );
         // Read committed takes no gap locks, which would block other reservations.
-        let finishing = format!("{holds}, tx_isolation = 'read-committed'");
+        let finishing = format!("{holds}; set session transaction isolation level read committed");
         let pool = |settings, size: usize| Pool::new(Arc::clone(&target), names.clone(), settings, size);
         Self {
             branches: Branches::default(),
@@ -383,6 +389,22 @@ impl Database {
             .iter()
             .filter_map(|(_, length, _, id)| self.names.parse(id, *length));
         Ok(parsed.collect())
+    }
+
+    /// Whether the server has a prepared XA branch of the participant. MySQL lists branches only for a privileged user, which a service
+    /// with reservations need not be. There this probes the lock that each branch keeps on its mark, so no other call may be running.
+    pub(crate) async fn has_xa_branches(&self) -> Result<bool, ResourceError> {
+        if self.names.flavor == Flavor::MariaDb {
+            return Ok(!self.recover().await?.is_empty());
+        }
+        let session = self.begin_finishing(BEGIN).await?;
+        let probed = with_timeout(session.run(&table::lock_marks(&self.names))).await?;
+        self.roll_back(session, ROLLBACK).await?;
+        match probed {
+            Ok(()) => Ok(false),
+            Err(Failure::Busy(_)) => Ok(true),
+            Err(failure) => Err(failure.into()),
+        }
     }
 
     /// Promises that have waited for their decision for this many seconds.

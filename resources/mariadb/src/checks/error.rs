@@ -7,14 +7,6 @@ use unanimo_participant::database::{WrongSetting, join_settings};
 /// The server's version, settings or privileges are unsuitable for a participant, or the check itself has failed.
 #[derive(Debug, Error)]
 pub enum ServerError {
-    /// The server is not MariaDB.
-    #[error(
-        "the server is not MariaDB; its version is {version}. MySQL is not supported because it ends XA transactions differently"
-    )]
-    NotMariaDb {
-        /// The server's version.
-        version: String,
-    },
     /// Some settings have to change.
     #[error("unsupported server settings: {}", join_settings(.0))]
     Settings(Vec<WrongSetting>),
@@ -23,6 +15,14 @@ pub enum ServerError {
         "the server belongs to a Galera cluster, which has no XA transactions: use MariaDb::reservation, or a server without Galera"
     )]
     Galera,
+    /// MySQL lists prepared XA branches only for a user with the privilege `XA_RECOVER_ADMIN`.
+    #[error("the database user {user} may not list prepared XA branches. Run as an administrator:\n{sql}")]
+    XaRecover {
+        /// The database user that lacks the privilege.
+        user: String,
+        /// The SQL that grants it.
+        sql: String,
+    },
     /// The user may neither create nor use a table of this crate.
     #[error(
         "the database user {user} may not create or use the table {table}: {reason}. Run as an administrator:\n{sql}"

@@ -3,25 +3,32 @@
 use std::io;
 use std::time::Duration;
 
-use mysql_async::Conn;
 use mysql_async::prelude::Queryable as _;
+use mysql_async::{Conn, Row};
 use tokio::time::timeout;
 use unanimo_participant::database::WrongSetting;
 
 use super::error::ServerError;
-use super::tables::create_tables;
+use super::tables::{account, create_tables};
+use crate::connections::failure::{XA_DENIED, code};
+use crate::flavor::Flavor;
 use crate::table::IS_READ_ONLY;
 
 /// Minimum version. Earlier versions lose prepared XA branches with their connection, or are untested.
-const VERSION: (u32, u32) = (10, 6);
+const MARIADB: (u32, u32) = (10, 6);
+/// Minimum version. Before 8.0.30 a crash could leave XA branches and the binary log at odds, and 8.0 is untested.
+const MYSQL: (u32, u32) = (8, 4);
+
+/// The user lacks a global privilege.
+const DENIED: u16 = 1227;
 
 /// Timeout of a whole check. It is long, because creating a table waits for the disk.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The result of a check, or an error after [`TIMEOUT`].
-pub(crate) async fn with_check_timeout(
-    check: impl Future<Output = Result<(), ServerError>>,
-) -> Result<(), ServerError> {
+pub(crate) async fn with_check_timeout<T>(
+    check: impl Future<Output = Result<T, ServerError>>,
+) -> Result<T, ServerError> {
     timeout(TIMEOUT, check).await.unwrap_or_else(|_| {
         let message = format!("the server did not answer within {TIMEOUT:?}");
         Err(ServerError::Query(
@@ -35,25 +42,32 @@ pub(crate) async fn check(
     connection: &mut Conn,
     connections: usize,
     shares_journal: bool,
-) -> Result<(), ServerError> {
+) -> Result<Flavor, ServerError> {
     let version: Option<String> = connection.query_first("select version()").await?;
     let version = version.unwrap_or_default();
-    if !version.contains("MariaDB") {
-        return Err(ServerError::NotMariaDb { version });
-    }
+    let flavor = Flavor::of_version(&version);
     let query = format!(
-        "select @@innodb_flush_log_at_trx_commit, @@log_bin, @@sync_binlog, @@binlog_format, {IS_READ_ONLY}, @@max_connections"
+        "select @@innodb_flush_log_at_trx_commit, @@log_bin, @@sync_binlog, @@binlog_format, {IS_READ_ONLY}, @@max_connections, \
+         @@innodb_autoinc_lock_mode"
     );
-    let settings: Option<(u32, bool, u32, String, bool, usize)> = connection.query_first(query).await?;
-    let (flush, has_binlog, sync_binlog, format, is_read_only, max_connections) =
+    let settings: Option<(u32, bool, u32, String, bool, usize, u32)> = connection.query_first(query).await?;
+    let (flush, has_binlog, sync_binlog, format, is_read_only, max_connections, autoinc_lock_mode) =
         settings.unwrap_or_default();
     let mut wrong = Vec::new();
     let mut add = |name, value: String, remedy: &str| {
         let remedy = remedy.to_owned();
         wrong.push(WrongSetting { name, value, remedy });
     };
-    if parse_version(&version) < VERSION {
-        add("version", version, "use MariaDB 10.6 or later");
+    let minimum = match flavor {
+        Flavor::MariaDb => MARIADB,
+        Flavor::MySql => MYSQL,
+    };
+    if parse_version(&version) < minimum {
+        add(
+            "version",
+            version,
+            "use MariaDB 10.6 or later, or MySQL 8.4 or later",
+        );
     }
     // The value 3 syncs even more often than 1.
     if ![1, 3].contains(&flush) {
@@ -83,23 +97,48 @@ pub(crate) async fn check(
         );
         add("max_connections", max_connections.to_string(), &remedy);
     }
+    if flavor == Flavor::MySql && shares_journal && autoinc_lock_mode == 0 {
+        let remedy = "the processes of a participant would deadlock in their journal. Remove the setting from the server's \
+                      configuration, and restart the server";
+        add("innodb_autoinc_lock_mode", "0".to_owned(), remedy);
+    }
     if !wrong.is_empty() {
         return Err(ServerError::Settings(wrong));
     }
     create_tables(connection, shares_journal).await?;
-    warn_of_replication(connection).await?;
+    warn_of_replication(connection, flavor).await?;
     warn_of_connection_limits(connection, connections).await?;
-    warn_of_other_engines(connection).await
+    warn_of_other_engines(connection).await?;
+    Ok(flavor)
 }
 
-/// Checks that the server has XA transactions.
-pub(crate) async fn check_xa(connection: &mut Conn) -> Result<(), ServerError> {
+/// Checks that the server has XA transactions, and that the user may recover them.
+pub(crate) async fn check_xa(connection: &mut Conn, flavor: Flavor) -> Result<(), ServerError> {
     // A server that was built without Galera has no such variable.
     let query = "show variables like 'wsrep_on'";
     let found: Option<(String, String)> = connection.query_first(query).await?;
-    match found {
-        Some((_, value)) if value == "ON" => Err(ServerError::Galera),
-        _ => Ok(()),
+    if found.is_some_and(|(_, value)| value == "ON") {
+        return Err(ServerError::Galera);
+    }
+    if flavor == Flavor::MySql
+        && connection.query_first("select @@xa_detach_on_prepare").await? == Some(false)
+    {
+        return Err(ServerError::Settings(vec![WrongSetting {
+            name: "xa_detach_on_prepare",
+            value: "OFF".to_owned(),
+            remedy: "only its own connection could commit a prepared branch. Run `set persist xa_detach_on_prepare = on`".to_owned(),
+        }]));
+    }
+    match connection.query_drop("xa recover").await {
+        Err(error) if code(&error) == Some(XA_DENIED) => {
+            let user: String = connection
+                .query_first("select current_user()")
+                .await?
+                .unwrap_or_default();
+            let sql = format!("grant xa_recover_admin on *.* to {};", account(&user));
+            Err(ServerError::XaRecover { user, sql })
+        }
+        listed => Ok(listed?),
     }
 }
 
@@ -113,11 +152,25 @@ fn parse_version(version: &str) -> (u32, u32) {
 
 /// Warns if the server replicates from another server. This is not an error, because a primary may also be a replica: for other databases,
 /// or in bidirectional replication.
-async fn warn_of_replication(connection: &mut Conn) -> Result<(), ServerError> {
-    // Unlike `show slave status`, this needs no privilege.
-    let query = "show global status like 'Slaves_running'";
-    let found: Option<(String, String)> = connection.query_first(query).await?;
-    if found.is_some_and(|(_, running)| running != "0") {
+async fn warn_of_replication(connection: &mut Conn, flavor: Flavor) -> Result<(), ServerError> {
+    let is_replica = match flavor {
+        Flavor::MariaDb => {
+            // Unlike `show slave status`, this needs no privilege.
+            let query = "show global status like 'Slaves_running'";
+            let found: Option<(String, String)> = connection.query_first(query).await?;
+            found.is_some_and(|(_, running)| running != "0")
+        }
+        Flavor::MySql => match connection.query::<Row, _>("show replica status").await {
+            // MySQL has no way to tell without the privilege `REPLICATION CLIENT`.
+            Err(error) if code(&error) == Some(DENIED) => false,
+            channels => {
+                let is_running =
+                    |channel: &Row| channel.get_opt("Replica_SQL_Running") == Some(Ok("Yes".to_owned()));
+                channels?.iter().any(is_running)
+            }
+        },
+    };
+    if is_replica {
         tracing::warn!(
             "the server replicates from another server: if it is a replica of this database, commits will be missing on the \
              primary. Connect to the primary, and run `set global read_only = 1` on its replicas"
@@ -172,6 +225,7 @@ mod tests {
             ("10.11.19-MariaDB-0+deb12u1", (10, 11)),
             ("5.5.5-10.6.4-MariaDB", (10, 6)),
             ("11.4-MariaDB", (11, 4)),
+            ("8.4.2", (8, 4)),
             ("unknown", (0, 0)),
         ] {
             assert_eq!(parse_version(version), expected, "{version}");

@@ -60,14 +60,22 @@ pub(crate) async fn create_table(
     }
     let identity = "select current_user(), database()";
     let (user, database): (String, String) = connection.query_first(identity).await?.unwrap_or_default();
-    let (name, host) = user.rsplit_once('@').unwrap_or((&user, "%"));
-    let grant = format!("grant select, insert, update, delete on `{database}`.{table} to '{name}'@'{host}'");
+    let grant = format!(
+        "grant select, insert, update, delete on `{database}`.{table} to {}",
+        account(&user)
+    );
     Err(ServerError::Table {
         table,
         reason: error_chain(&error),
         sql: format!("use `{database}`;\n{create};\n{grant};"),
         user,
     })
+}
+
+/// The result of `current_user()`, as `grant` takes it.
+pub(super) fn account(user: &str) -> String {
+    let (name, host) = user.rsplit_once('@').unwrap_or((user, "%"));
+    format!("'{name}'@'{host}'")
 }
 
 /// Checks the privileges: runs each kind of statement that a participant needs for the table, without changing a row.

@@ -15,6 +15,8 @@ pub type BoxError = Box<dyn Error + Send + Sync>;
 const UNKNOWN_BRANCH: u16 = 1397;
 /// `XAER_RMFAIL`: the branch is not in the state for this statement.
 const WRONG_STATE: u16 = 1399;
+/// `XAER_RMERR`, with which MySQL refuses `XA RECOVER` to a user without the privilege.
+pub(crate) const XA_DENIED: u16 = 1401;
 /// A null value in a `not null` column. In the `participant` column of a promise it means that this process has lost its liveness lock, or
 /// that the transaction is closed.
 const NO_PARTICIPANT: u16 = 1048;
@@ -39,6 +41,9 @@ pub(crate) enum Failure {
     Refused(String),
     /// A retry may succeed: another transaction has a lock, or the server lacks a resource.
     Busy(String),
+    /// A statement of the shared journal has found that this process is not alive in a confirmed generation, or that the transaction is
+    /// closed.
+    Fenced,
     /// The operation ended its SQL transaction.
     Ended,
     /// The operation has returned, but has kept its `Sql`.
@@ -52,7 +57,7 @@ pub(crate) enum Failure {
 }
 
 impl Failure {
-    /// Converts an error of a service's operation. An error of MariaDB may be anywhere in the chain of causes.
+    /// Converts an error of a service's operation. An error of the server may be anywhere in the chain of causes.
     pub(crate) fn of_operation(error: BoxError) -> Self {
         let found = causes(&*error).find_map(|cause| Some((classify(cause)?, cause)));
         match found {
@@ -68,12 +73,12 @@ impl Failure {
         match code(&error) {
             Some(NO_SAVEPOINT | WRONG_STATE) => Self::Ended,
             Some(UNKNOWN_BRANCH) => Self::UnknownBranch,
-            Some(NO_PARTICIPANT) => Self::Busy(UNREGISTERED.to_owned()),
+            Some(NO_PARTICIPANT) => Self::Fenced,
             _ => Self::of_operation(error.into()),
         }
     }
 
-    /// Converts an error of a compound statement that includes a commit.
+    /// Converts an error of statements that include a commit or an `XA PREPARE`.
     pub(crate) fn of_commit(error: mysql_async::Error) -> Self {
         match code(&error) {
             // The server has interrupted the statement, possibly after the commit.
@@ -92,6 +97,7 @@ impl Failure {
         match self {
             Self::Refused(reason) | Self::Lost(reason) => Ok(reason),
             Self::Busy(reason) => Ok(format!("{BUSY} {reason}")),
+            Self::Fenced => Ok(format!("{BUSY} {UNREGISTERED}")),
             Self::Ended | Self::UnknownBranch => {
                 Ok(format!("{ENDED}; its committed changes are not rolled back"))
             }
@@ -105,6 +111,7 @@ impl From<Failure> for ResourceError {
     fn from(failure: Failure) -> Self {
         match failure {
             Failure::Refused(reason) | Failure::Busy(reason) => Self::unavailable(reason),
+            Failure::Fenced => Self::unavailable(UNREGISTERED),
             Failure::Leaked => Self::unavailable(LEAKED),
             Failure::Lost(reason) => Self::promise_lost(reason),
             // A retry would commit the first part of the operation again.
@@ -129,6 +136,8 @@ fn classify(cause: &(dyn Error + 'static)) -> Option<ErrorClass> {
             1213 | 1020 | 1206 => ErrorClass::Busy,
             // Lock timeout, a statement that took too long or was killed.
             1205 | 1969 | 1317 => ErrorClass::Busy,
+            // MySQL's codes for `nowait`, a query that took too long, a deadlock of named locks, and a conflict in group replication.
+            3572 | 3024 | 3058 | 3101 => ErrorClass::Busy,
             // A migration has rebuilt a table after the transaction's snapshot, or keeps outdating a prepared statement.
             1412 | 1615 => ErrorClass::Busy,
             code if EXHAUSTED.contains(&code) => ErrorClass::Busy,
@@ -137,6 +146,8 @@ fn classify(cause: &(dyn Error + 'static)) -> Option<ErrorClass> {
             // The server is shutting down, has killed the connection, is read-only, or is partitioned from its Galera cluster, or the
             // result of a commit is unknown.
             1053 | 1927 | 1290 | 1836 | 1047 | 1180 => ErrorClass::Unavailable,
+            // MySQL is in offline mode, its replication has failed a commit, or it has closed the idle connection.
+            3032 | 3100 | 4031 => ErrorClass::Unavailable,
             _ => ErrorClass::Refused,
         });
     }

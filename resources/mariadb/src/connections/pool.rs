@@ -14,6 +14,7 @@ use unanimo_participant::database::{IdleConnections, LoginWatch};
 
 use super::checked::CheckedConnection;
 use super::connection::{ConnectionError, Target};
+use crate::flavor::Flavor;
 use crate::names::Names;
 
 /// A connection that was idle for less than this is assumed to be open, without a check. Servers keep idle connections for at least a
@@ -42,6 +43,7 @@ pub(crate) struct Lease {
     pub(crate) connection: Arc<Mutex<CheckedConnection>>,
     /// The connection id that the server assigned.
     pub(crate) id: u32,
+    pub(crate) flavor: Flavor,
     /// The server's version.
     pub(crate) version: (u16, u16, u16),
     /// Whether the connection was opened for this lease. The server may have closed a reused connection while it was idle.
@@ -101,6 +103,7 @@ impl Pool {
         };
         Ok(Lease {
             id: connection.id(),
+            flavor: self.names.flavor,
             version: connection.server_version(),
             connection: Arc::new(Mutex::new(CheckedConnection::new(connection))),
             is_new,

@@ -12,6 +12,7 @@ use super::checked::CheckedConnection;
 use super::failure::{BoxError, Failure, TABLE_EXISTS, log_if_fault};
 use super::pool::Lease;
 use super::sql::Sql;
+use crate::flavor::Flavor;
 
 /// Begins an SQL transaction.
 pub(crate) const BEGIN: &str = "start transaction; savepoint unanimo_guard";
@@ -29,7 +30,7 @@ pub(crate) enum Start<'a> {
     /// Like [`BEGIN`], but without a round trip if the connection's last commit has already begun this transaction. If the server has
     /// closed the connection since then, the first query fails.
     Early,
-    /// Begins like `Early`, and then runs this query as a prepared statement with these parameters.
+    /// Begins like `Early`, and then runs this query with these parameters: see [`Session::run_with`].
     EarlyWith(&'a str, &'a Params),
     /// Begins with these statements, of which at most one is a query.
     Statements(&'a str),
@@ -73,10 +74,7 @@ impl Session {
         }
         let rows = match start {
             Start::Early => Vec::new(),
-            Start::EarlyWith(query, values) => {
-                let rows = session.connection()?.run_prepared(query, values.clone()).await;
-                convert(rows)?
-            }
+            Start::EarlyWith(query, values) => convert(session.run_with(query, values.clone()).await?)?,
             Start::Statements(statements) => session.rows(statements).await?,
         };
         Ok((session, rows))
@@ -134,8 +132,8 @@ impl Session {
             .map_err(Failure::of_guard)
     }
 
-    /// Executes a last change and commits. Returns an error if the operation has ended the SQL transaction. Uses a single compound
-    /// statement, because the server would send a reply packet for each separate statement.
+    /// Executes a last change and commits. Returns an error if the operation has ended the SQL transaction. MariaDB gets a single
+    /// compound statement, because it would send a reply packet for each separate statement.
     ///
     /// Also begins the next SQL transaction: it disables autocommit and sets a savepoint. An idle connection with such a transaction holds
     /// no locks.
@@ -153,13 +151,37 @@ impl Session {
     ) -> Result<Vec<Row>, Failure> {
         // Sets `autocommit` again, because the operation may have changed it.
         let begin = format!("set autocommit = 0; {SET_GUARD}");
-        let then = then.map_or_else(String::new, |query| format!("{query}; "));
-        let commit = format!("begin not atomic {RELEASE_GUARD}; {change}; commit; {begin}; {then}end");
-        let committed = self.connection()?.run_prepared(&commit, values).await;
+        let then = then.map_or_else(String::new, |query| format!("; {query}"));
+        let mut commit = format!("{RELEASE_GUARD}; {change}; commit; {begin}{then}");
+        if self.lease.flavor == Flavor::MariaDb {
+            commit = format!("begin not atomic {commit}; end");
+        }
+        let committed = self.run_with(&commit, values).await?;
         self.log_if_fault(&committed);
         let rows = committed.map_err(Failure::of_commit)?;
         self.lease.has_begun = true;
         Ok(rows)
+    }
+
+    /// Runs statements of this library that end with a commit or an `XA PREPARE`.
+    pub(crate) async fn run_to_commit(&self, statements: &str) -> Result<(), Failure> {
+        let committed = self.connection()?.run(statements).await;
+        self.log_if_fault(&committed);
+        committed.map(drop).map_err(Failure::of_commit)
+    }
+
+    /// Runs SQL of this library with parameters, in one round trip. MariaDB gets one prepared statement. MySQL gets text, which may have
+    /// several statements.
+    async fn run_with(
+        &self,
+        sql: &str,
+        values: Params,
+    ) -> Result<Result<Vec<Row>, mysql_async::Error>, Failure> {
+        let mut connection = self.connection()?;
+        Ok(match self.lease.flavor {
+            Flavor::MariaDb => connection.run_prepared(sql, values).await,
+            Flavor::MySql => connection.run(&with_literals(sql, values)).await,
+        })
     }
 
     /// Runs a statement of this library, and returns the number of rows that it changed. A statement with values is prepared.
@@ -192,9 +214,9 @@ impl Session {
     }
 
     /// A setting for `set statement` that makes the statement lock the latest version of each row. Otherwise, with snapshot isolation,
-    /// the server rolls back if a row has changed since the transaction's first query (error 1020).
+    /// MariaDB rolls back if a row has changed since the transaction's first query (error 1020).
     pub(crate) fn latest_rows(&self) -> &'static str {
-        match has_snapshot_isolation(self.lease.version) {
+        match self.lease.flavor == Flavor::MariaDb && has_snapshot_isolation(self.lease.version) {
             true => "innodb_snapshot_isolation = off, ",
             false => "",
         }
@@ -234,6 +256,19 @@ impl Session {
     }
 }
 
+/// Replaces each `?` by its value, and repeats the values if several statements need them. The library's values are ids, names and
+/// hexadecimal digits, which read the same in every `sql_mode`.
+fn with_literals(sql: &str, values: Params) -> String {
+    let Params::Positional(values) = values else {
+        return sql.to_owned();
+    };
+    let mut parts = sql.split('?');
+    let first = parts.next().unwrap_or_default().to_owned();
+    parts
+        .zip(values.iter().cycle())
+        .fold(first, |text, (part, value)| text + &value.as_sql(false) + part)
+}
+
 fn convert<R: FromRow>(rows: Result<Vec<Row>, mysql_async::Error>) -> Result<Vec<R>, Failure> {
     Ok(rows
         .map_err(Failure::of_guard)?
@@ -242,7 +277,7 @@ fn convert<R: FromRow>(rows: Result<Vec<Row>, mysql_async::Error>) -> Result<Vec
         .collect())
 }
 
-/// Whether the server knows `innodb_snapshot_isolation`, which is enabled by default since 11.6.2.
+/// Whether MariaDB knows `innodb_snapshot_isolation`, which is enabled by default since 11.6.2.
 fn has_snapshot_isolation(version: (u16, u16, u16)) -> bool {
     match version {
         (10, 6, patch) => patch >= 18,

@@ -15,8 +15,8 @@ use crate::names::Names;
 
 /// With read committed each statement sees the latest commits, even after it has waited for a lock. The connection has to outlast the
 /// interval between heartbeats, because closing it releases the liveness lock, which may end the generation.
-const SETTINGS: &str = "set autocommit = 1, tx_isolation = 'read-committed', innodb_lock_wait_timeout = 10, \
-     wait_timeout = greatest(@@wait_timeout, 60)";
+const SETTINGS: &str = "set autocommit = 1, innodb_lock_wait_timeout = 10, \
+     wait_timeout = cast(greatest(@@wait_timeout, 60) as unsigned); set session transaction isolation level read committed";
 
 pub(super) struct HeartbeatConnection {
     connection: Conn,

@@ -7,6 +7,7 @@ use unanimo_participant::TransactionId;
 
 use super::LivenessLock;
 use crate::connections::session::ROLLBACK;
+use crate::flavor::Flavor;
 use crate::names::{Names, lock_numbers};
 use crate::table::{EMPTY, IS_READ_ONLY, bytes_literal, delete_by_key};
 
@@ -52,8 +53,9 @@ pub(crate) const ALL: [(&str, &str); 3] = [
     ("unanimo_promises", PROMISES),
 ];
 
-/// Timeout in milliseconds after which a process without a heartbeat counts as dead. A live process sends a heartbeat every second.
-const LIVENESS_TIMEOUT_MS: u32 = 5000;
+/// Whether a connection in the process list was active in the last five seconds; MySQL counts whole seconds. Without a heartbeat for so
+/// long a process counts as dead. A live process sends one every second.
+const IS_RECENT: &str = "/*M! time_ms < 5000 */ /*!80000 time <= 5 */";
 
 /// Reads the participant's row. Once the generation is confirmed, the position is that of the last promise or sync.
 pub(super) fn journal(names: &Names) -> String {
@@ -89,7 +91,7 @@ pub(super) fn create_journal(names: &Names) -> String {
 pub(super) fn processes(names: &Names) -> String {
     let holder = holder(names, "session");
     format!(
-        "select session, address, generation, {holder}, coalesce(time_ms < {LIVENESS_TIMEOUT_MS}, true), command <=> 'Sleep' \
+        "select session, address, generation, {holder}, coalesce({IS_RECENT}, true), command <=> 'Sleep' \
          from unanimo_processes left join information_schema.processlist on id = {holder} where {}",
         of_participant(names)
     )
@@ -99,7 +101,7 @@ pub(super) fn processes(names: &Names) -> String {
 pub(crate) fn live_peers(names: &Names) -> String {
     format!(
         "select session from unanimo_processes join information_schema.processlist on id = {} \
-         where {} and session not like '{}/%' and time_ms < {LIVENESS_TIMEOUT_MS}; commit",
+         where {} and session not like '{}/%' and {IS_RECENT}; commit",
         holder(names, "session"),
         of_participant(names),
         names.incarnation
@@ -182,10 +184,10 @@ pub(crate) fn refuse(names: &Names, transaction: TransactionId) -> String {
 /// participant's row changes every second, possibly between the first query of the operation and the promise.
 pub(crate) fn promise(names: &Names, liveness: &LivenessLock, latest_rows: &str) -> String {
     let participant = current_participant(names, liveness, "and (closed_below is null or closed_below <= ?)");
-    // If the subquery finds no participant, the insert of a null fails, and nothing is committed. The statement has its own lock timeout,
-    // because the service's timeout may be zero, and `close` briefly locks the participant's row.
+    // If the subquery finds no participant, the insert of a null fails, and nothing is committed. On MariaDB the statement has its own
+    // lock timeout, because the service's timeout may be zero there, and `close` briefly locks the participant's row.
     format!(
-        "set statement {latest_rows}innodb_lock_wait_timeout = 30 for \
+        "/*M! set statement {latest_rows}innodb_lock_wait_timeout = 30 for */ \
          insert into unanimo_promises (transaction, participant, waiting_since, request, record, operation) \
          values (?, (select {participant}), now(3), unhex(?), unhex(?), unhex(?))"
     )
@@ -206,18 +208,23 @@ pub(crate) fn promise_values(
     (&id, &id, request, record, operation, lock).into()
 }
 
-/// Allocates an auto-increment position above those of all earlier commits, and commits it. Returns no row if this process is fenced.
+/// Allocates an auto-increment position above those of all earlier commits, and commits it. If this process is fenced, MariaDB
+/// returns no row, and MySQL fails as in [`promise`].
 ///
 /// Avoids `replace ... select`, which would hold the table's auto-increment lock while it waits for the row, and so block all promises.
 /// Without that lock the server allocates a position before it waits, so a `replace` could overwrite the higher position of a concurrent
 /// sync. An extra `replace` therefore locks the row first. With `innodb_autoinc_lock_mode = 0` every insert takes the table's lock, which
-/// orders the positions, and would deadlock with that row lock.
+/// orders the positions, and would deadlock with that row lock. MySQL has no `if`, so the start check refuses that mode.
 pub(crate) fn sync(names: &Names, liveness: &LivenessLock) -> String {
     let participant = current_participant(names, liveness, "");
-    let allocate = format!(
-        "replace into unanimo_promises (transaction, participant) values ({EMPTY}, '{}')",
-        names.owner()
-    );
+    let replace = |participant| {
+        format!("replace into unanimo_promises (transaction, participant) values ({EMPTY}, {participant})")
+    };
+    let allocate = replace(format!("'{}'", names.owner()));
+    if names.flavor == Flavor::MySql {
+        let lock = replace(format!("(select {participant})"));
+        return format!("{lock}; {allocate}; commit; select last_insert_id()");
+    }
     format!(
         "if exists (select {participant}) then \
          if @@innodb_autoinc_lock_mode > 0 then {allocate}; end if; {allocate}; commit; select last_insert_id(); \
@@ -271,7 +278,7 @@ pub(crate) fn process_of(names: &Names, connection: u32) -> String {
     format!(
         "select session, address from unanimo_processes straight_join {} on {work} = {connection} \
          left join information_schema.processlist on id = {liveness} \
-         where {} and {liveness} is not null and coalesce(time_ms < {LIVENESS_TIMEOUT_MS}, true)",
+         where {} and {liveness} is not null and coalesce({IS_RECENT}, true)",
         lock_numbers(),
         of_participant(names)
     )

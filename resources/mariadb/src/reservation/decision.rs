@@ -1,5 +1,7 @@
 //! The SQL before and after a service's `confirm` and `cancel`: reads the reservation, and afterwards records its end.
 
+use std::time::Duration;
+
 use unanimo_core::holds_of;
 use unanimo_participant::{ResourceError, TransactionId};
 
@@ -10,6 +12,7 @@ use super::{Request, Reservation, Reservations};
 use crate::connections::deadline::{TIMEOUT, with_timeout};
 use crate::connections::failure::{BoxError, Failure};
 use crate::connections::session::{ROLLBACK, Session, Start};
+use crate::flavor::Flavor;
 
 /// The effect of the decision on a reservation.
 #[derive(Clone, Copy)]
@@ -22,7 +25,6 @@ impl<R: Reservation> Reservations<R> {
     /// Applies a Commit. Idempotent. Returns false if there is no reservation.
     pub(super) async fn confirm(&self, transaction: TransactionId) -> Result<bool, ResourceError> {
         let Some(linger) = self
-            .service
             .confirm_linger()
             .filter(|_| self.decisions.group_commit.admit(transaction))
         else {
@@ -33,6 +35,12 @@ impl<R: Reservation> Reservations<R> {
             BatchOutcome::Ended => Err(self.partly_applied(transaction)),
             BatchOutcome::Unknown => self.end(transaction, End::Confirm).await,
         }
+    }
+
+    /// The linger of a group commit, if the service and the server allow one.
+    fn confirm_linger(&self) -> Option<Duration> {
+        let can_batch = self.database.names().flavor == Flavor::MariaDb;
+        self.service.confirm_linger().filter(|_| can_batch)
     }
 
     pub(super) async fn cancel(&self, transaction: TransactionId) -> Result<(), ResourceError> {
@@ -81,7 +89,7 @@ impl<R: Reservation> Reservations<R> {
     /// The error that sets a branch aside because a retry could repeat effects. Also disables group commit, in which each further fault of
     /// the service would affect other transactions.
     fn partly_applied(&self, transaction: TransactionId) -> ResourceError {
-        if self.service.confirm_linger().is_some() {
+        if self.confirm_linger().is_some() {
             self.decisions
                 .group_commit
                 .disable(&self.database.names().participant);

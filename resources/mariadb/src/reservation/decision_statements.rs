@@ -12,6 +12,7 @@ use unanimo_participant::TransactionId;
 use super::confirm_queue::MAX_BATCH;
 use crate::branch::database::DECISION_LOCK_TIMEOUTS;
 use crate::connections::session::ROLLBACK;
+use crate::flavor::Flavor;
 use crate::names::Names;
 
 /// The columns of a [`LockedRow`]: transaction, operation, whether it is undecided (null without a reservation), whether it had an intent.
@@ -54,8 +55,8 @@ impl LockedRow {
 
 /// The statements for one reservation. Their parameter is its [`key`].
 pub(super) struct DecisionStatements {
-    /// Locks and reads a [`LockedRow`], and sets the intent. An upsert does all that in one statement, and `update` has no `returning`. It
-    /// inserts a placeholder for a missing row, and changes an earlier intent: in both cases the caller has to roll back.
+    /// Locks and reads a [`LockedRow`], and sets the intent. On MariaDB an upsert does all that in one statement; `update` has no
+    /// `returning`. It inserts a placeholder for a missing row, and changes an earlier intent: in both cases the caller has to roll back.
     pub(super) lock: String,
     pub(super) confirm: String,
     /// Like `confirm`, but the row has to exist. An upsert is faster than an `update`.
@@ -81,6 +82,15 @@ pub(super) struct BatchStatements {
 impl DecisionStatements {
     pub(super) fn new(names: &Names) -> Self {
         let (rows, participant) = (RowStatements::new(names, 1), names.owner());
+        if names.flavor == Flavor::MySql {
+            return Self {
+                lock: format!("{}; {}", rows.lock, rows.set_intent),
+                confirm_locked: rows.confirm.clone(),
+                confirm: rows.confirm,
+                cancel: rows.cancel,
+                clear_intent: rows.clear_intent,
+            };
+        }
         // `returning` shows only the new values, so a second intent has to differ from the first.
         let (placeholder, intent, state) = match names.shares_journal {
             false => (

@@ -135,7 +135,7 @@ impl<R: Reservation> Holds<R> {
                 }
             };
             if vote == Vote::Yes {
-                session.run(&commit).await?;
+                session.run_to_commit(&commit).await?;
             }
             Ok::<_, Failure>(vote)
         });

@@ -20,6 +20,7 @@ use crate::branch::database::{BATCH, Database};
 use crate::connections::deadline::{
     TIMEOUT, statement_timed_out, try_with_timeout, unavailable, with_timeout,
 };
+use crate::connections::failure::Failure;
 use crate::connections::session::{Session, Start};
 use crate::journal::{LivenessLock, tables};
 
@@ -190,10 +191,13 @@ impl ReservationJournal {
     async fn store_position(&self) -> Result<Witness, ResourceError> {
         let liveness = self.database.journal().confirmed().ok_or_else(unregistered)?;
         let before = self.database.journal().position();
-        let allocated: Vec<u64> = self
-            .database
-            .execute(&tables::sync(self.database.names(), &liveness))
-            .await?;
+        let session = self.database.begin_finishing("do 0").await?;
+        let sync = tables::sync(self.database.names(), &liveness);
+        let allocated: Vec<u64> = match with_timeout(session.rows(&sync)).await? {
+            Err(Failure::Fenced) => return Err(self.record_lock_loss(&liveness)),
+            allocated => allocated?,
+        };
+        session.end();
         match allocated.first() {
             Some(&position) => self.database.journal().record_sync(&liveness, position, before),
             None => Err(self.record_lock_loss(&liveness)),

@@ -30,7 +30,7 @@ async fn every_connection_presents_the_current_client_certificate() {
         ("ssl-ca", &file("root.crt")),
     ]);
     let world = World::at(&server.url(""), "mutual").await;
-    let account = "create user client@'%' require subject '/CN=client'; grant all on mutual.* to client@'%'";
+    let account = "create user client@'%' require subject '/CN=client'; grant all on *.* to client@'%'";
     world.run(account).await;
     let install = |certificate: &str, key: &str| {
         for (from, to) in [(certificate, "own.crt"), (key, "own.key")] {

@@ -14,7 +14,7 @@ use unanimo_mariadb::mysql_async::prelude::Queryable as _;
 use unanimo_mariadb::{BoxError, MariaDb, MariaDbOptions, Reservation, Sql, Vote};
 use unanimo_participant::{Participant, ParticipantOptions, Preparation, ResourceManager};
 
-use crate::support::{TIMEOUT, World, connect_with_retry, connect_xa};
+use crate::support::{TIMEOUT, World, connect_with_retry, connect_xa, numbers};
 
 #[derive(Deserialize, Serialize)]
 struct Order {
@@ -223,7 +223,10 @@ async fn an_exhausted_pool_votes_no_before_a_short_voting_deadline() {
 async fn sell_out_hot_rows(world: &World, shop: &Shop, stock: &ParticipantOptions) {
     const ITEMS: usize = 7;
     const IN_STOCK: usize = 4;
-    let fill = format!("delete from stock; insert into stock select seq, {IN_STOCK} from seq_1_to_{ITEMS}");
+    let fill = format!(
+        "delete from stock; insert into stock select seq, {IN_STOCK} from {}",
+        numbers(ITEMS)
+    );
     world.run(&fill).await;
     let client = shop.client();
     let buy = async |number: usize| {

@@ -11,7 +11,7 @@ use crate::cluster::{Shop, connect};
 use crate::holds::{HOUR, id};
 use crate::silent_proxy::SilentProxy;
 use crate::support::{
-    Script, Scripts, TIMEOUT, World, abort, commit, start_server, take_lamp, transaction, yes,
+    Script, Scripts, TIMEOUT, World, abort, commit, start_server, take_lamp, transaction, xa_id, yes,
 };
 
 #[tokio::test(flavor = "multi_thread")]
@@ -161,8 +161,7 @@ async fn a_start_makes_the_rollbacks_of_the_previous_run_durable() {
     // The restart detaches the branch from its connection.
     server.restart().unwrap();
     let (next, mut connection) = (world.xa().await, world.connect().await);
-    let recover = connection.query_first("xa recover format = 'SQL'").await;
-    let (_, _, _, branch): (i64, usize, usize, String) = recover.unwrap().unwrap();
+    let branch = xa_id(&connection.query_first("xa recover").await.unwrap().unwrap());
     // Simulates a run that died before it could flush its rollback.
     connection
         .query_drop(format!("xa rollback {branch}"))

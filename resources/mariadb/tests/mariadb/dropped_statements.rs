@@ -11,11 +11,11 @@ use unanimo_participant::{Preparation, ResourceManager as _};
 use crate::holds::{HOUR, id};
 use crate::support::{CANCEL, Script, World, connect_with_retry, transaction};
 
-const UPDATE: &str = "set statement innodb_lock_wait_timeout = 3600 for update stock set free = 0";
+const UPDATE: &str = "set innodb_lock_wait_timeout = 3600; update stock set free = 0";
 
 async fn until_running(world: &World, count: u32) {
     let query = format!(
-        "select count(*) = {count} from information_schema.processlist where db = database() and info = '{UPDATE}'"
+        "select count(*) = {count} from information_schema.processlist where db = database() and info like 'update stock%'"
     );
     world.wait_until(&query).await;
 }

@@ -11,7 +11,7 @@ use unanimo_participant::shared_journal::{Lookup, Promise};
 use unanimo_participant::{Bytes, ResourceError, ResourceManager as _};
 
 use crate::reserving_processes::{RECORD, REQUEST, ReservingProcess};
-use crate::support::{Script, TIMEOUT, World, commit, transaction};
+use crate::support::{Script, TIMEOUT, World, by_flavor, commit, transaction};
 
 const PAUSED: &str = "127.0.0.1:1";
 const LIVE: &str = "127.0.0.1:2";
@@ -52,7 +52,7 @@ async fn a_process_that_pauses_during_a_confirm_is_fenced() {
     let paused = ReservingProcess::start(&world, PAUSED).await;
     // Without the idle timeout only fencing can release the locks.
     let confirm = [
-        "set idle_transaction_timeout = 0",
+        by_flavor("set idle_transaction_timeout = 0", "set wait_timeout = 3600"),
         "insert into sold values ('lamp')",
     ]
     .map(str::to_owned)
@@ -102,7 +102,7 @@ async fn without_timely_heartbeats_only_a_lookup_ends_the_branch_of_a_paused_pro
     let other = ReservingProcess::start(&world, LIVE).await;
     paused.hold(1).await;
     let are_late = format!(
-        "select min(time_ms) > 5000 from unanimo_processes join information_schema.processlist on id = is_used_lock({})",
+        "select min(time) > 5 from unanimo_processes join information_schema.processlist on id = is_used_lock({})",
         liveness_lock(&world)
     );
     world.wait_until(&are_late).await;

@@ -1,4 +1,4 @@
-//! Confirms that share an SQL transaction.
+//! Confirms that share an SQL transaction, which only MariaDB allows.
 
 use std::panic::AssertUnwindSafe;
 use std::time::Duration;
@@ -16,8 +16,8 @@ use self::Outcome::{Committed, Panicked, Retryable, SetAside};
 use crate::holds::{HOUR, id, order};
 use crate::reserving_processes::ReservingProcess;
 use crate::support::{
-    CANCEL_THEN, READ_PART_OF, Script, Scripts, World, commit, connect_with_retry, freeze_clock,
-    start_server, take_lamp, transaction, yes,
+    CANCEL_THEN, READ_PART_OF, Script, Scripts, World, by_flavor, commit, connect_with_retry, freeze_clock,
+    start_mariadb, take_lamp, transaction, yes,
 };
 
 const LINGER: Duration = Duration::from_millis(1);
@@ -124,8 +124,8 @@ impl BatchingShop {
     /// One shop with a data folder, and one with a shared journal.
     async fn start_both(name: &str, confirms: &[&[&str]]) -> [Self; 2] {
         [
-            Self::start(World::new(name).await, false, confirms).await,
-            Self::start(World::new(&format!("{name}_shared")).await, true, confirms).await,
+            Self::start(World::on_mariadb(name).await, false, confirms).await,
+            Self::start(World::on_mariadb(&format!("{name}_shared")).await, true, confirms).await,
         ]
     }
 
@@ -183,6 +183,13 @@ async fn concurrent_confirms_share_an_sql_transaction_and_take_effect_once() {
 }
 
 #[tokio::test]
+async fn on_mysql_each_confirm_has_its_own_sql_transaction() {
+    let shop = BatchingShop::start(World::new("batch_flavor").await, false, &[&[SELL], &[SELL]]).await;
+    assert_eq!(shop.commit_together(0..2).await, [Committed; 2]);
+    assert_eq!(shop.sold().await, by_flavor((2, 0), (0, 2)));
+}
+
+#[tokio::test]
 async fn a_failure_in_a_batch_affects_only_its_own_transaction() {
     let deadlock =
         "if not @@lock_wait_timeout then rollback; signal sqlstate '40001' set mysql_errno = 1213; end if";
@@ -213,12 +220,12 @@ async fn a_failure_in_a_batch_affects_only_its_own_transaction() {
 
 #[tokio::test]
 async fn a_lock_conflict_fails_the_batch_but_no_commit() {
-    let rolling_back = start_server(&[("innodb-rollback-on-timeout", "1")]);
+    let rolling_back = start_mariadb(&[("innodb-rollback-on-timeout", "1")]);
     assert_batches_commit(&rolling_back.url("")).await;
     let lock = "update stock set free = free - 1 where item = 'sofa'";
     let conflict = format!("if not @@lock_wait_timeout then {lock}; end if");
     for world in [
-        World::new("batch_lock").await,
+        World::on_mariadb("batch_lock").await,
         World::at(&rolling_back.url(""), "batch_lock").await,
     ] {
         let shop = BatchingShop::start(world, false, &[&[SELL], &[&conflict, SELL]]).await;
@@ -242,7 +249,7 @@ async fn no_statement_ignores_a_lock_conflict() {
     for (number, statement) in statements.into_iter().enumerate() {
         let conflict = format!("if not @@lock_wait_timeout then {statement}; end if");
         let shop = BatchingShop::start(
-            World::new(&format!("batch_ignore_{number}")).await,
+            World::on_mariadb(&format!("batch_ignore_{number}")).await,
             false,
             &[&[SELL], &[&conflict]],
         )
@@ -261,7 +268,7 @@ async fn no_statement_ignores_a_lock_conflict() {
 
 #[tokio::test]
 async fn a_batch_skips_a_reservation_that_another_process_has_locked() {
-    let shop = BatchingShop::start(World::new("batch_skip").await, true, &[&[SELL], &[SELL]]).await;
+    let shop = BatchingShop::start(World::on_mariadb("batch_skip").await, true, &[&[SELL], &[SELL]]).await;
     let mut other = shop.world.connect().await;
     let lock = format!(
         "begin; select 1 from unanimo_promises where transaction = '{}' for update",
@@ -288,7 +295,7 @@ async fn batching_pauses_only_after_consecutive_failures() {
         (FAIL, 4),
         (SELL, 4),
     ];
-    let shop = BatchingShop::start(World::new("batch_backoff").await, false, &[&[SELL]]).await;
+    let shop = BatchingShop::start(World::on_mariadb("batch_backoff").await, false, &[&[SELL]]).await;
     for (first, (statement, batched)) in (1..).step_by(2).zip(batches) {
         for number in [first, first + 1] {
             yes(&shop.manager, number, confirming(&[statement])).await;
@@ -324,7 +331,7 @@ async fn a_commit_after_a_rollback_sets_its_batch_aside() {
 async fn a_batch_that_waits_behind_a_stray_commit_does_not_run() {
     let mut confirms: [&[&str]; 18] = [&[SELL]; 18];
     confirms[0] = &["commit"];
-    let shop = BatchingShop::start(World::new("batch_behind").await, false, &confirms).await;
+    let shop = BatchingShop::start(World::on_mariadb("batch_behind").await, false, &confirms).await;
     assert_eq!(
         shop.commit_together(0..18).await[15..],
         [SetAside, Committed, Committed]
@@ -346,7 +353,7 @@ pub(crate) async fn assert_batches_commit(server: &str) {
 async fn a_cancelled_statement_does_not_hide_the_error_of_a_later_confirm() {
     let cancel = format!("{CANCEL_THEN}do 0");
     let shop = BatchingShop::start(
-        World::new("batch_lag").await,
+        World::on_mariadb("batch_lag").await,
         false,
         &[&[&cancel], &[NOTIFY, FAIL], &[SELL], &[SELL]],
     )
@@ -367,7 +374,7 @@ async fn a_cancelled_statement_does_not_hide_the_error_of_a_later_confirm() {
 #[tokio::test]
 async fn an_unread_error_does_not_replace_a_statement_of_the_next_confirm() {
     let unread = format!("{READ_PART_OF}begin not atomic select 1; {FAIL}; end");
-    let shop = BatchingShop::start(World::new("batch_unread").await, false, &[&[&unread]]).await;
+    let shop = BatchingShop::start(World::on_mariadb("batch_unread").await, false, &[&[&unread]]).await;
     let tolerant = Script {
         confirm: vec![SELL.to_owned()],
         ignores_errors: true,
@@ -382,7 +389,7 @@ async fn an_unread_error_does_not_replace_a_statement_of_the_next_confirm() {
 async fn an_abandoned_confirm_is_killed_alone_and_in_a_batch() {
     let blocked = "set statement innodb_lock_wait_timeout = 600 for update stock set free = 0";
     let shop = BatchingShop::start(
-        World::new("abandoned_confirm").await,
+        World::on_mariadb("abandoned_confirm").await,
         false,
         &[&[blocked], &[blocked], &[blocked]],
     )
@@ -442,7 +449,7 @@ async fn a_batch_scans_no_other_reservations() {
 
 #[tokio::test]
 async fn the_order_of_a_hold_is_confirmed_in_a_batch() {
-    let shop = BatchingShop::start(World::new("batch_hold").await, false, &[&[SELL]]).await;
+    let shop = BatchingShop::start(World::on_mariadb("batch_hold").await, false, &[&[SELL]]).await;
     let (holds, cart) = (shop.manager.holds().await.unwrap(), id("cart"));
     assert_eq!(holds.hold(&cart, take_lamp(), HOUR).await.unwrap(), Vote::Yes);
     yes(&shop.manager, 1, order(&cart)).await;
@@ -457,7 +464,7 @@ async fn batches_are_counted_by_result() {
     let recorder = DebuggingRecorder::new();
     let _recording = metrics::set_default_local_recorder(&recorder);
     let shop = BatchingShop::start(
-        World::new("batch_metric").await,
+        World::on_mariadb("batch_metric").await,
         false,
         &[&[SELL], &[SELL], &[SELL], &[FAIL]],
     )

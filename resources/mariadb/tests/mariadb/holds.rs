@@ -10,7 +10,10 @@ use unanimo_core::Operation;
 use unanimo_mariadb::{HoldId, Holds, Vote};
 use unanimo_participant::{Bytes, ResourceError, ResourceManager as _, Settlement};
 
-use crate::support::{HANG, Script, Scripts, TIMEOUT, World, commit, no, take_lamp, transaction, yes};
+use crate::support::{
+    HANG, Script, Scripts, TIMEOUT, World, commit, is_check_violation, no, numbers, take_lamp, transaction,
+    yes,
+};
 
 pub(crate) const HOUR: Duration = Duration::from_secs(3600);
 
@@ -49,7 +52,7 @@ async fn try_hold(holds: &Holds<Scripts>, hold: &HoldId, item: &str, time: Durat
         match holds.hold(hold, take(item), time).await {
             Ok(Vote::Yes) => return true,
             Ok(Vote::No { reason }) if !reason.starts_with("busy:") => {
-                assert!(reason.contains("CONSTRAINT"), "{reason}");
+                assert!(is_check_violation(&reason), "{reason}");
                 return false;
             }
             other => assert!(Instant::now() < deadline, "{other:?}"),
@@ -79,7 +82,7 @@ async fn an_expired_hold_makes_room_for_the_next_customer() {
     let [first, second] = ["cart-1", "cart-2"].map(id);
     assert_eq!(holds.hold(&first, take_lamp(), HOUR).await.unwrap(), Vote::Yes);
     let refused = holds.hold(&second, take_lamp(), HOUR).await.unwrap();
-    assert!(matches!(&refused, Vote::No { reason } if reason.contains("CONSTRAINT")));
+    assert!(matches!(&refused, Vote::No { reason } if is_check_violation(reason)));
     world.expire_holds().await;
     assert_eq!(holds.hold(&second, take_lamp(), HOUR).await.unwrap(), Vote::Yes);
     let reason = no(&manager, 1, order(&first)).await;
@@ -235,7 +238,7 @@ async fn hold_and_release_are_idempotent() {
 #[tokio::test]
 async fn concurrent_customers_get_exactly_one_hold_for_each_item_in_stock() {
     let world = World::new("hot_holds").await;
-    let items = format!("insert into stock select seq, {IN_STOCK} from seq_1_to_{ITEMS}");
+    let items = format!("insert into stock select seq, {IN_STOCK} from {}", numbers(ITEMS));
     world.run(&items).await;
     let manager = world.reserving().await;
     let holds = manager.holds().await.unwrap();
@@ -306,7 +309,10 @@ async fn a_hold_is_reserved_at_the_isolation_level_of_operations() {
     let world = World::new("hold_isolation").await;
     let manager = world.reserving().await;
     let holds = manager.holds().await.unwrap();
-    let script = Script::new(&["insert into sold values (@@tx_isolation)"]).bytes();
+    let script = Script::new(&[
+        "insert into sold values (/*M! @@tx_isolation */ /*!80000 @@transaction_isolation */)",
+    ])
+    .bytes();
     yes(&manager, 1, script.clone()).await;
     for hold in [id("a"), id("b")] {
         assert_eq!(holds.hold(&hold, script.clone(), HOUR).await.unwrap(), Vote::Yes);
@@ -351,8 +357,7 @@ async fn the_release_of_a_hold_locks_no_gap() {
 async fn a_cancelled_call_leaves_no_session_waiting_at_the_server() {
     let world = World::new("cancelled_holds").await;
     let holds = world.reserving().await.holds().await.unwrap();
-    let update =
-        "set statement innodb_lock_wait_timeout = 3600 for update stock set free = free where item = 'lamp'";
+    let update = "set innodb_lock_wait_timeout = 3600; update stock set free = free where item = 'lamp'";
     let script = Script {
         cancel: vec![update.to_owned()],
         ..Script::new(&[update])
@@ -366,7 +371,7 @@ async fn a_cancelled_call_leaves_no_session_waiting_at_the_server() {
         .unwrap();
     let waiting = |count| {
         format!(
-            "select count(*) = {count} from information_schema.processlist where db = database() and info like 'set statement%'"
+            "select count(*) = {count} from information_schema.processlist where db = database() and info like 'update stock%'"
         )
     };
     let (both, none) = (waiting(2), waiting(0));
@@ -418,8 +423,9 @@ async fn a_page_of_promised_holds_does_not_hide_an_expired_one() {
     assert!(try_hold(&holds, &id("cart-1"), "lamp", Duration::ZERO).await);
     let add_promised = format!(
         "update stock set free = 0; \
-         insert into unanimo_holds select participant, seq, '', expires - interval 1 hour, '{}' from unanimo_holds, seq_1_to_10000",
-        transaction(1)
+         insert into unanimo_holds select participant, seq, '', expires - interval 1 hour, '{}' from unanimo_holds, {}",
+        transaction(1),
+        numbers(10_000)
     );
     world.run(&add_promised).await;
     assert!(try_hold(&holds, &id("cart-2"), "lamp", HOUR).await);

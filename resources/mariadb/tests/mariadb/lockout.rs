@@ -81,7 +81,7 @@ async fn heartbeats_are_suspended_only_with_a_live_peer() {
         }
     };
     let error = timeout(TIMEOUT, suspended).await.unwrap();
-    assert!(error.contains("account is locked"), "{error}");
+    assert!(error.contains("ccount is locked"), "{error}");
     world.run("alter user empty_pool account unlock").await;
     process.send_heartbeat(ADDRESS).await;
 }
@@ -107,7 +107,7 @@ async fn after_a_refused_login_an_operation_takes_a_released_connection() {
 
 #[tokio::test]
 async fn a_promise_keeps_its_connection_while_logins_fail() {
-    let world = World::new("irreplaceable").await;
+    let world = World::on_mariadb("irreplaceable").await;
     let mut options = world.options();
     (options.url, options.connections) = (add_user(&world).await, 2);
     let manager = world.xa_with(options).await;

@@ -1,4 +1,5 @@
-//! Tests on real MariaDB servers.
+//! Tests on real servers: MariaDB, or MySQL if its `mysqld` comes first in `PATH`. Tests of what only MariaDB has start MariaDB in either
+//! case.
 
 #![allow(clippy::unwrap_used, missing_docs)]
 

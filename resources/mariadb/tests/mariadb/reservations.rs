@@ -9,7 +9,8 @@ use unanimo_participant::{Bytes, Preparation, ResourceError, ResourceManager as 
 
 use crate::reserving_processes::ReservingProcess;
 use crate::support::{
-    Script, TIMEOUT, World, commit, connect_with_retry, no, start_server, take_lamp, transaction, vote, yes,
+    Script, TIMEOUT, World, commit, connect_with_retry, is_check_violation, no, start_server, take_lamp,
+    transaction, vote, yes,
 };
 
 #[tokio::test]
@@ -40,7 +41,7 @@ async fn reservations_hold_no_row_locks_in_doubt() {
     let manager = world.reserving_with(options).await;
     let promises = join_all((0..20).map(|number| yes(&manager, number, take_lamp()))).await;
     let reason = no(&manager, 20, take_lamp()).await;
-    assert!(reason.contains("CONSTRAINT"), "{reason}");
+    assert!(is_check_violation(&reason), "{reason}");
     let commits = promises
         .into_iter()
         .zip(0..)
@@ -167,7 +168,7 @@ async fn a_refusal_releases_table_locks() {
                 ..script
             };
             no(&manager, 1, script.bytes()).await;
-            let count = "set statement lock_wait_timeout = 0 for select count(*) from sold";
+            let count = "select count(*) from sold for update nowait";
             assert_eq!(world.rows::<i64>(count).await, [0], "{name}: {last}");
         }
     }
@@ -269,8 +270,9 @@ async fn an_interrupted_commit_confirms_once() {
 }
 
 /// A trigger that makes every other attempt to write a mark sleep.
-const SLOW_MARKS: &str = "create sequence attempts; create trigger slow before update on unanimo_branches for each row \
-                          if old.commits < new.commits then do sleep(nextval(attempts) % 2 * 600); end if";
+const SLOW_MARKS: &str = "create table attempts (number serial) engine = MyISAM; \
+     create trigger slow before update on unanimo_branches for each row if old.commits < new.commits then \
+     insert into attempts values (); do sleep(last_insert_id() % 2 * 600); end if";
 
 /// A trigger that makes a reservation sleep. Skips placeholders, which have no operation.
 const SLOW_INSERTS: &str = "create trigger slow before insert on unanimo_branches for each row \

@@ -15,8 +15,8 @@ use unanimo_participant::{Bytes, Preparation, ResourceError, ResourceManager as 
 
 use crate::crashes::start_unflushed;
 use crate::support::{
-    CANCEL, EXPECT_ONE_ROW, Script, Scripts, TIMEOUT, World, abort, commit, connect_with_retry, no,
-    start_server, take_lamp, transaction,
+    CANCEL, EXPECT_ONE_ROW, Script, Scripts, TIMEOUT, World, abort, by_flavor, commit, connect_with_retry,
+    no, numbers, start_server, take_lamp, transaction,
 };
 
 pub(crate) const REQUEST: RequestHash = RequestHash::from_bytes([7; 32]);
@@ -190,15 +190,15 @@ async fn a_repeated_reservation_does_not_hide_that_its_transaction_is_closed() {
     assert_eq!(process.find(1).await, Lookup::Closed { below });
 }
 
-/// A sequence counts the calls of `confirm`, because a rollback does not undo `nextval`.
+/// A MyISAM table counts the calls of `confirm`, because a rollback does not undo its changes.
 #[tokio::test]
 async fn confirm_does_not_run_again_after_another_process_has_committed() {
     let world = World::new("confirmed_once").await;
-    world.run("create sequence calls").await;
+    world.run("create table calls (a int) engine = MyISAM").await;
     let first = ReservingProcess::start(&world, "127.0.0.1:1").await;
     let second = ReservingProcess::start(&world, "127.0.0.1:2").await;
     let counting = Script {
-        confirm: vec!["do nextval(calls)".to_owned()],
+        confirm: vec!["insert into calls values ()".to_owned()],
         ..Script::default()
     };
     let promised = first.promise_operation(1, counting.bytes()).await;
@@ -207,7 +207,7 @@ async fn confirm_does_not_run_again_after_another_process_has_committed() {
         let committed = process.manager.commit(transaction(1), Bytes::new());
         committed.await.unwrap();
     }
-    assert_eq!(world.rows::<i64>("select nextval(calls) - 1").await, [1]);
+    assert_eq!(world.rows::<i64>("select count(*) from calls").await, [1]);
 }
 
 #[tokio::test]
@@ -251,7 +251,7 @@ async fn closing_does_not_wait_for_a_running_decision() {
 /// Runs with snapshot isolation, which is the default since MariaDB 11.6.2.
 #[tokio::test]
 async fn a_promise_succeeds_if_the_watermark_advances_after_its_snapshot() {
-    let world = World::new("isolated").await;
+    let world = World::on_mariadb("isolated").await;
     let process = ReservingProcess::start(&world, "127.0.0.1:1").await;
     let isolate = "set innodb_snapshot_isolation = on";
     let take = "update stock set free = free - 1 where item = 'lamp'";
@@ -344,14 +344,19 @@ async fn a_promise_costs_one_forced_write() {
     let world = World::at(&server.url(""), "forced").await;
     world.run("update stock set free = 1000000").await;
     let process = ReservingProcess::start(&world, "127.0.0.1:1").await;
-    let count = "select variable_value from information_schema.global_status where variable_name = 'innodb_data_fsyncs'";
+    let count = async || {
+        world
+            .rows::<(String, u64)>("show global status like 'innodb_data_fsyncs'")
+            .await[0]
+            .1
+    };
     let deadline = Instant::now() + 10 * TIMEOUT;
     for first in (0..).step_by(PROMISES as usize) {
-        let before: u64 = world.rows(count).await[0];
+        let before = count().await;
         for number in first..first + PROMISES {
             assert!(matches!(process.promise(number).await, Promise::Yes(_)));
         }
-        let written = world.rows::<u64>(count).await[0] - before;
+        let written = count().await - before;
         assert!(written >= PROMISES, "{written} forced writes");
         // The server also forces some writes for other reasons, and a slow round sees more of them, so the test retries.
         if written < PROMISES * 2 {
@@ -391,12 +396,21 @@ async fn xa_without_a_data_folder_is_refused_with_a_remedy() {
     );
 }
 
-/// Mode 1 is the default, and Galera requires mode 2. Only in mode 0 does a table lock order the positions.
+/// Mode 1 is MariaDB's default, and mode 2 that of MySQL and Galera. Only in mode 0 does a table lock order the positions.
 #[tokio::test(flavor = "multi_thread")]
 async fn concurrent_syncs_keep_the_highest_position() {
     for mode in ["0", "1", "2"] {
         let server = start_server(&[("innodb_autoinc_lock_mode", mode)]);
         let world = World::at(&server.url(""), "interleaved").await;
+        if by_flavor(false, mode == "0") {
+            let options = MariaDbOptions {
+                shares_journal: true,
+                ..world.options()
+            };
+            let error = MariaDb::connect_with(options).await.err().unwrap();
+            assert!(error.to_string().contains("innodb_autoinc_lock_mode"), "{error}");
+            continue;
+        }
         // Separate processes, because the calls of one process share a sync.
         let mut processes = Vec::new();
         for port in 1..=8 {
@@ -441,7 +455,7 @@ async fn a_waiting_sync_blocks_a_new_generation_but_no_promise() {
         .await
         .unwrap();
     let is_waiting = "select count(*) from information_schema.processlist \
-                      where db = 'waiting_sync' and info like 'replace %' and time_ms > 100";
+                      where db = 'waiting_sync' and info like 'replace %' and /*M! time_ms > 100 */ /*!80000 time > 1 */";
     // A stalled disk may outlast the sync's lock timeout, so the test retries.
     for number in 1..=3 {
         let mut sync = process.journal.sync();
@@ -453,7 +467,7 @@ async fn a_waiting_sync_blocks_a_new_generation_but_no_promise() {
         let begin_generation = "select 1 from unanimo_participants for update nowait";
         let begun = world.connect().await.query_drop(begin_generation).await;
         if world.rows::<i64>(is_waiting).await == [1] {
-            assert!(begun.unwrap_err().to_string().contains("1205"));
+            assert!(begun.unwrap_err().to_string().contains(by_flavor("1205", "3572")));
             other_sync.query_drop("commit").await.unwrap();
             sync.await.unwrap();
             return;
@@ -603,7 +617,10 @@ async fn a_start_skips_the_rows_of_others_if_the_participant_is_new_or_has_the_d
     let position = stopped.journal.sync().await.unwrap().position;
     // Stays open, because a closing connection moves its counters to the global ones.
     let mut neighbour = world.connect().await;
-    let fill = "insert into unanimo_promises (transaction, participant) select seq, 'test/busy' from seq_1_to_5000; commit";
+    let fill = format!(
+        "insert into unanimo_promises (transaction, participant) select seq, 'test/busy' from {}; commit",
+        numbers(5000)
+    );
     neighbour.query_drop(fill).await.unwrap();
     let count_scanned = async || {
         let status = "show global status where variable_name in ('Handler_read_prev', 'Handler_read_next')";

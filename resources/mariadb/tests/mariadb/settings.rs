@@ -15,13 +15,14 @@ use unanimo_mariadb::mysql_async::prelude::Queryable as _;
 use unanimo_mariadb::mysql_async::{Conn, Opts};
 use unanimo_mariadb::{ConnectError, ConnectionError, MariaDb, MariaDbOptions, ServerError};
 use unanimo_participant::shared_journal::Promise;
-use unanimo_participant::{Bytes, ResourceManager as _};
+use unanimo_participant::{Bytes, ResourceError, ResourceManager as _};
 
 use crate::bindings::assert_binds;
 use crate::holds::id;
 use crate::reserving_processes::ReservingProcess;
 use crate::support::{
-    Script, Scripts, TIMEOUT, World, commit, connect_with_retry, start_server, take_lamp, transaction, yes,
+    Script, Scripts, TIMEOUT, World, by_flavor, commit, connect_with_retry, start_mariadb, start_server,
+    take_lamp, transaction, yes,
 };
 
 async fn expect_connect_error(options: MariaDbOptions) -> ConnectError {
@@ -62,8 +63,9 @@ async fn a_stalled_start_check_times_out() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn wrong_settings_are_reported_with_their_remedies() {
-    let mut server = start_server(&[
+    let server = start_server(&[
         ("log-bin", "log"),
+        ("sync-binlog", "0"),
         ("binlog-format", "statement"),
         ("innodb-flush-log-at-trx-commit", "2"),
         ("max-connections", "20"),
@@ -97,31 +99,53 @@ async fn wrong_settings_are_reported_with_their_remedies() {
     let manager = world.xa().await;
     let redo = yes(&manager, 1, take_lamp()).await;
     commit(&manager, 1, redo).await;
-    drop(manager);
+}
 
-    server.set(&[("version", "8.0.36")]);
-    server.restart().unwrap();
-    let error = expect_connect_error(world.options()).await.to_string();
-    assert!(error.contains("not MariaDB; its version is 8.0.36"), "{error}");
+/// Only MariaDB can pretend another version.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_old_server_is_refused() {
+    let mut server = start_mariadb(&[]);
+    let world = World::at(&server.url(""), "old").await;
+    for version in ["8.0.36", "10.5.9-MariaDB"] {
+        server.set(&[("version", version)]);
+        server.restart().unwrap();
+        let error = expect_connect_error(world.options()).await.to_string();
+        assert!(
+            error.contains(version) && error.contains("MySQL 8.4 or later"),
+            "{error}"
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_server_rolls_back_a_branch_that_stays_idle() {
+    let world = World::new("idle_branch").await;
+    let mut options = world.options();
+    options.idle_timeout = Duration::from_secs(1);
+    let manager = world.xa_with(options).await;
+    manager.prepare(transaction(1), take_lamp()).await.unwrap();
+    world
+        .run("set innodb_lock_wait_timeout = 600; update stock set free = 7")
+        .await;
+    let voted = manager.vote(transaction(1), Bytes::new()).await;
+    assert!(
+        matches!(voted, Err(ResourceError::Unavailable { .. })),
+        "{voted:?}"
+    );
 }
 
 #[tokio::test]
 async fn galera_supports_reservations_but_not_xa() {
-    let folder = crate::support::fresh_folder();
     let ports = local_processes::PortBlock::claim().unwrap();
     let cluster = format!("gmcast.listen_addr=tcp://{}", ports.address(0));
-    let server = local_processes::MariaDbServer::start(
-        &folder,
-        &[
-            ("wsrep-on", "on"),
-            ("wsrep-provider", "/usr/lib/galera/libgalera_smm.so"),
-            ("wsrep-provider-options", &cluster),
-            ("wsrep-cluster-address", "gcomm://"),
-            ("wsrep-node-address", "127.0.0.1"),
-            ("binlog-format", "row"),
-        ],
-    )
-    .unwrap();
+    let server = start_mariadb(&[
+        ("wsrep-on", "on"),
+        ("wsrep-provider", "/usr/lib/galera/libgalera_smm.so"),
+        ("wsrep-provider-options", &cluster),
+        ("wsrep-cluster-address", "gcomm://"),
+        ("wsrep-node-address", "127.0.0.1"),
+        ("binlog-format", "row"),
+    ]);
     // The server accepts connections before its Galera cluster is formed.
     let mut connection = Conn::from_url(server.url("")).await.unwrap();
     while connection.query_drop("select 1 from mysql.user").await.is_err() {}
@@ -213,7 +237,7 @@ async fn unusual_session_defaults_of_the_server_do_no_harm() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn both_kinds_of_promise_work_in_oracle_mode() {
-    let server = start_server(&[("sql-mode", "oracle,empty_string_is_null,strict_trans_tables")]);
+    let server = start_mariadb(&[("sql-mode", "oracle,empty_string_is_null,strict_trans_tables")]);
     let world = World::at(&server.url(""), "oracle_xa").await;
     let xa = world.xa().await;
     commit(&xa, 1, yes(&xa, 1, take_lamp()).await).await;
@@ -234,7 +258,7 @@ async fn both_kinds_of_promise_work_in_oracle_mode() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn text_stays_intact_if_the_server_ignores_the_character_set_of_the_login() {
-    let server = start_server(&[
+    let server = start_mariadb(&[
         ("character-set-server", "latin1"),
         ("character-set-client-handshake", "off"),
     ]);
@@ -371,9 +395,12 @@ async fn a_writable_replica_starts_with_a_warning() {
     let world = World::at(&server.url(""), "writable_replica").await;
     assert_eq!(start_warnings(world.options()).await, "");
     // Starts only the replica's SQL thread, which never connects to the primary.
-    let replicate = format!(
-        "change master to master_host = '127.0.0.1', master_port = {}; start slave sql_thread",
-        server.port()
+    let port = server.port();
+    let replicate = by_flavor(
+        format!("change master to master_host = '127.0.0.1', master_port = {port}; start slave sql_thread"),
+        format!(
+            "change replication source to source_host = '127.0.0.1', source_port = {port}; start replica sql_thread"
+        ),
     );
     world.run(&replicate).await;
     let warnings = start_warnings(world.options()).await;
@@ -385,7 +412,7 @@ async fn tables_of_other_engines_cause_a_warning() {
     let world = World::new("other_engines").await;
     world.run("create table plain (a int) engine = MyISAM").await;
     world
-        .run("create table versioned (a int) engine = MyISAM with system versioning")
+        .run("create table versioned (a int) engine = MyISAM /*M! with system versioning */")
         .await;
     let warnings = start_warnings(world.options()).await;
     for (table, is_listed) in [("plain", true), ("versioned", true), ("stock", false)] {

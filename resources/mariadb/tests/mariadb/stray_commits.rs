@@ -68,7 +68,7 @@ impl Service {
 }
 
 fn define(body: &str) -> String {
-    format!("create or replace procedure decide() begin {body}; end")
+    format!("drop procedure if exists decide; create procedure decide() begin {body}; end")
 }
 
 #[tokio::test]

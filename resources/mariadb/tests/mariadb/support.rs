@@ -7,7 +7,7 @@ use std::sync::{LazyLock, Mutex, mpsc};
 use std::time::Duration;
 
 use futures::FutureExt as _;
-use local_processes::MariaDbServer;
+use local_processes::{Flavor, MariaDbServer};
 use metrics_util::debugging::{DebugValue, Snapshotter};
 use mysql_async::Conn;
 use mysql_async::prelude::{FromRow, Queryable as _};
@@ -32,6 +32,40 @@ pub(crate) fn fresh_folder() -> PathBuf {
 /// The server of most tests. It ends with this process.
 static SERVER: LazyLock<Mutex<MariaDbServer>> =
     LazyLock::new(|| Mutex::new(start_server(&[("max-connections", "1000")])));
+
+/// The server of tests that need MariaDB, if the server under test is MySQL.
+static MARIADB: LazyLock<Mutex<MariaDbServer>> =
+    LazyLock::new(|| Mutex::new(start_mariadb(&[("max-connections", "1000")])));
+
+/// The first value on MariaDB, the second on MySQL.
+pub(crate) fn by_flavor<T>(mariadb: T, mysql: T) -> T {
+    match Flavor::under_test() {
+        Flavor::MariaDb => mariadb,
+        Flavor::MySql => mysql,
+    }
+}
+
+/// A table whose column `seq` counts from 1 to `last`.
+pub(crate) fn numbers(last: usize) -> String {
+    format!(
+        "json_table(concat('[', repeat('0,', {last} - 1), '0]'), '$[*]' columns (seq for ordinality)) numbers"
+    )
+}
+
+/// Whether a reason names a violated `check` constraint.
+pub(crate) fn is_check_violation(reason: &str) -> bool {
+    reason.contains(by_flavor("(4025)", "(3819)"))
+}
+
+/// A row of `XA RECOVER` as an XA id in SQL.
+pub(crate) fn xa_id((_, length, _, id): &(i64, usize, usize, String)) -> String {
+    let (first, second) = id.split_at(*length);
+    format!("'{first}','{second}'")
+}
+
+pub(crate) fn start_mariadb(settings: &[(&str, &str)]) -> MariaDbServer {
+    MariaDbServer::start_as(Flavor::MariaDb, &fresh_folder(), settings).unwrap()
+}
 
 pub(crate) fn start_server(settings: &[(&str, &str)]) -> MariaDbServer {
     MariaDbServer::start(&fresh_folder(), settings).unwrap()
@@ -62,6 +96,9 @@ pub(crate) struct World {
 
 /// A script entry that makes the service hang instead of running a statement.
 pub(crate) const HANG: &str = "hang";
+
+/// A script entry that makes the server close the connection, and fails with the error of a lost connection.
+pub(crate) const LOSE_CONNECTION: &str = "lose the connection";
 
 /// A script entry that drops the future of a statement before its reply.
 pub(crate) const CANCEL: &str = "cancel";
@@ -117,6 +154,7 @@ impl Script {
                     result.next().await?;
                     result.next().await.map(drop)
                 }
+                LOSE_CONNECTION => lose_connection(sql).await,
                 EXPECT_ONE_ROW if sql.affected_rows() == 1 => Ok(()),
                 EXPECT_ONE_ROW => return Ok(Vote::no("no row has changed")),
                 statement => sql.query_drop(statement).await,
@@ -130,6 +168,12 @@ impl Script {
             false => Vote::Yes,
         })
     }
+}
+
+/// Kills the connection. MySQL reports only that it has interrupted the statement, and the next statement finds the connection closed.
+pub(crate) async fn lose_connection(connection: &mut Conn) -> Result<(), mysql_async::Error> {
+    let killed = connection.query_drop("kill connection_id()").await;
+    by_flavor(killed, connection.query_drop("do 0").await)
 }
 
 pub(crate) struct Scripts;
@@ -154,6 +198,13 @@ impl World {
     /// A database with twenty lamps.
     pub(crate) async fn new(name: &str) -> Self {
         let url = || SERVER.lock().unwrap().url("");
+        let server = tokio::task::spawn_blocking(url).await.unwrap();
+        Self::at(&server, name).await
+    }
+
+    /// As [`new`](Self::new), on MariaDB even if the server under test is MySQL.
+    pub(crate) async fn on_mariadb(name: &str) -> Self {
+        let url = || by_flavor(&SERVER, &MARIADB).lock().unwrap().url("");
         let server = tokio::task::spawn_blocking(url).await.unwrap();
         Self::at(&server, name).await
     }

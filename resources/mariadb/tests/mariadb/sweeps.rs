@@ -6,7 +6,8 @@ use metrics_util::debugging::DebuggingRecorder;
 use unanimo_participant::{Preparation, ResourceManager as _};
 
 use crate::support::{
-    Script, World, abort, commit, open_xa, start_server, take_lamp, transaction, wait_for, wait_for_all, yes,
+    LOSE_CONNECTION, Script, World, abort, commit, open_xa, start_server, take_lamp, transaction, wait_for,
+    wait_for_all, xa_id, yes,
 };
 
 #[tokio::test]
@@ -88,8 +89,7 @@ async fn an_xa_branch_whose_rollback_is_lost_is_reported() {
     options.sweep_pause = Duration::from_millis(10);
     let manager = world.xa_with(options).await;
     let redo = yes(&manager, 1, take_lamp()).await;
-    let listed: Vec<(i64, i64, i64, String)> = world.rows("xa recover format = 'SQL'").await;
-    let id = &listed[0].3;
+    let id = xa_id(&world.rows("xa recover").await[0]);
     abort(&manager, 1, Some(redo)).await;
     world
         .run(&format!(
@@ -228,7 +228,7 @@ async fn a_failing_abort_does_not_stop_the_metrics() {
              if @is_branch is null then signal sqlstate '45000'; end if",
         )
         .await;
-    let outage = Script::new(&["kill connection_id()"]);
+    let outage = Script::new(&[LOSE_CONNECTION]);
     manager.prepare(transaction(1), outage.bytes()).await.unwrap_err();
     manager.abort(transaction(1), None).await.unwrap_err();
     let redo = yes(&manager, 2, Script::new(&["set @is_branch = 1"]).bytes()).await;

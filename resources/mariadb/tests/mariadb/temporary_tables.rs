@@ -25,7 +25,8 @@ async fn assert_operations_recover(manager: &impl ResourceManager) {
 #[tokio::test]
 async fn a_leftover_table_causes_one_retryable_no() {
     assert_operations_recover(&World::new("leftover").await.reserving().await).await;
-    assert_operations_recover(&World::new("leftover_xa").await.xa().await).await;
+    // MySQL allows no temporary tables in an XA transaction.
+    assert_operations_recover(&World::on_mariadb("leftover_xa").await.xa().await).await;
 }
 
 #[tokio::test]

@@ -8,7 +8,7 @@ use local_processes::{make_certificates, rerun_test};
 use tokio::time::{Instant, interval};
 use unanimo_mariadb::{ConnectionError, Connector, MariaDb, MariaDbOptions};
 
-use crate::support::{TIMEOUT, World, connect_with_retry, start_server};
+use crate::support::{TIMEOUT, World, by_flavor, connect_with_retry, start_server};
 
 /// The variable that passes the server to a child process with its own system trust store.
 const SERVER_URL: &str = "TLS_SERVER_URL";
@@ -127,7 +127,7 @@ async fn the_server_certificate_is_verified() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_server_without_tls_is_reported_with_the_remedies() {
-    let server = start_server(&[("ssl", "off")]);
+    let server = start_server(&[by_flavor(("ssl", "off"), ("tls-version", ""))]);
     let url = format!("{}?require_ssl=true&verify_ca=false", server.url("main"));
     let connector = Connector::new(&url, None, None).unwrap();
     let error = connect_with_retry(|| async {

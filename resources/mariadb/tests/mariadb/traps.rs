@@ -11,8 +11,9 @@ use unanimo_mariadb::{BoxError, MariaDb, Reservation, Sql, Vote};
 use unanimo_participant::{Bytes, Preparation, ResourceError, ResourceManager};
 
 use crate::support::{
-    CANCEL, CANCEL_THEN, EXPECT_ONE_ROW, READ_PART_OF, Script, Scripts, TIMEOUT, Transparent, World, abort,
-    commit, connect_with_retry, connect_xa, no, take_lamp, transaction, vote, yes,
+    CANCEL, CANCEL_THEN, EXPECT_ONE_ROW, LOSE_CONNECTION, READ_PART_OF, Script, Scripts, TIMEOUT,
+    Transparent, World, abort, commit, connect_with_retry, connect_xa, lose_connection, no, numbers,
+    take_lamp, transaction, vote, yes,
 };
 
 const TAKE: &str = "update stock set free = free - 1 where item = 'lamp'";
@@ -28,7 +29,7 @@ async fn error_code(connection: &mut Conn, statement: &str) -> Option<u16> {
 /// The driver's pool resets each returned connection.
 #[tokio::test]
 async fn a_pool_that_resets_the_preparing_connection_loses_the_commit() {
-    let world = World::new("naive").await;
+    let world = World::on_mariadb("naive").await;
     let pool = Pool::new(format!("{}?pool_min=1&pool_max=1", world.url).as_str());
     let mut preparing = pool.get_conn().await.unwrap();
     let (branch, number) = ("'naive'", preparing.id());
@@ -58,7 +59,7 @@ async fn a_pool_that_resets_the_preparing_connection_loses_the_commit() {
     pool.disconnect().await.unwrap();
 
     // The same sequence with this library: another run commits the branch.
-    let world = World::new("not_naive").await;
+    let world = World::on_mariadb("not_naive").await;
     let redo = yes(&world.xa().await, 1, take_lamp()).await;
     commit(&world.xa().await, 1, redo).await;
     assert_eq!(world.lamps().await, (19, 0));
@@ -72,7 +73,7 @@ async fn a_pool_that_resets_the_preparing_connection_loses_the_commit() {
 #[tokio::test]
 async fn a_decision_takes_effect_after_a_stall_while_the_server_detaches_the_branch() {
     let decide = async |name: &str, commits: bool| {
-        let world = World::new(name).await;
+        let world = World::on_mariadb(name).await;
         let manager = world.xa().await;
         let (tx, redo) = (transaction(1), Bytes::from_static(&[2, 0, 0, 0, 7]));
         let branch = format!("'{tx}/00000007','test/{name}/{name}'");
@@ -105,7 +106,7 @@ async fn a_decision_takes_effect_after_a_stall_while_the_server_detaches_the_bra
 
 #[tokio::test]
 async fn xaer_nota_does_not_prove_that_a_branch_is_gone() {
-    let world = World::new("nota").await;
+    let world = World::on_mariadb("nota").await;
     let mut preparing = world.connect().await;
     let prepare = format!("xa start 'nota'; {TAKE}; xa end 'nota'; xa prepare 'nota'");
     preparing.query_drop(prepare).await.unwrap();
@@ -243,9 +244,9 @@ async fn change_after_another(world: &World, manager: &impl ResourceManager) -> 
 
 #[tokio::test]
 async fn a_snapshot_isolation_conflict_is_a_retryable_no() {
-    let world = World::new("changed").await;
+    let world = World::on_mariadb("changed").await;
     let reserved = change_after_another(&world, &world.reserving().await).await;
-    let world = World::new("xa_changed").await;
+    let world = World::on_mariadb("xa_changed").await;
     let prepared = change_after_another(&world, &world.xa().await).await;
     for vote in [reserved, prepared] {
         let is_retryable_conflict = |reason: &str| reason.starts_with("busy:") && reason.contains("1020");
@@ -333,7 +334,7 @@ async fn a_lagging_confirm_is_applied_once_and_its_connection_is_not_reused() {
 
 #[tokio::test]
 async fn an_ordinary_commit_needs_no_echo() {
-    let world = World::new("no_echo").await;
+    let world = World::on_mariadb("no_echo").await;
     let mut options = world.options();
     (options.connections, options.finishing_connections) = (1, 1);
     let manager = world.reserving_with(options).await;
@@ -355,7 +356,10 @@ async fn errors_are_classified_behind_a_transparent_wrapper() {
     let world = World::new("transparent").await;
     let manager = connect_xa(world.options()).await;
     let manager = manager.operation_bytes(async |mut sql: Sql, statement: Bytes| {
-        let done = sql.query_drop(&statement[..]).await;
+        let done = match statement == LOSE_CONNECTION {
+            true => lose_connection(&mut sql).await,
+            false => sql.query_drop(&statement[..]).await,
+        };
         done.map_err(|error| Transparent(error.into()))?;
         Ok(Vote::Yes)
     });
@@ -366,9 +370,7 @@ async fn errors_are_classified_behind_a_transparent_wrapper() {
     };
     assert_eq!(no(&manager, 1, signal(1205)).await, "busy: text (1205)");
     assert_eq!(no(&manager, 2, signal(1062)).await, "text (1062)");
-    let lost = manager
-        .prepare(transaction(3), "kill connection_id()".into())
-        .await;
+    let lost = manager.prepare(transaction(3), LOSE_CONNECTION.into()).await;
     assert!(matches!(lost, Err(ResourceError::Unavailable { .. })), "{lost:?}");
 }
 
@@ -394,9 +396,14 @@ async fn a_table_that_is_rebuilt_during_an_operation_causes_a_retryable_no() {
 #[tokio::test]
 async fn an_error_in_an_unread_result_is_the_reason_of_a_no() {
     async fn check(world: &World, manager: impl ResourceManager) {
-        let script = |rows: u32, last: &str| {
-            let read = format!("{READ_PART_OF}begin not atomic select seq from seq_1_to_{rows}; {last}; end");
-            Script::new(&[TAKE, &read]).bytes()
+        let script = async |rows: usize, last: &str| {
+            let body = format!("begin select seq from {}; {last}; end", numbers(rows));
+            world
+                .run(&format!(
+                    "drop procedure if exists work; create procedure work() {body}"
+                ))
+                .await;
+            Script::new(&[TAKE, &format!("{READ_PART_OF}call work()")]).bytes()
         };
         // After a single row the driver reads the error ahead.
         for rows in [1, 5] {
@@ -404,11 +411,11 @@ async fn an_error_in_an_unread_result_is_the_reason_of_a_no() {
                 ("insert into sold values (null)", "(1048)"),
                 ("call missing()", "(1305)"),
             ] {
-                let reason = no(&manager, 1, script(rows, failing)).await;
+                let reason = no(&manager, 1, script(rows, failing).await).await;
                 assert!(reason.ends_with(code), "{rows}: {reason}");
             }
         }
-        let redo = yes(&manager, 2, script(5, "do 0")).await;
+        let redo = yes(&manager, 2, script(5, "do 0").await).await;
         commit(&manager, 2, redo).await;
         assert_eq!(world.lamps().await, (19, 0));
     }

@@ -10,8 +10,8 @@ use unanimo_mariadb::{MariaDb, Sql, Vote};
 use unanimo_participant::{Bytes, Preparation, ResourceError, ResourceManager as _};
 
 use crate::support::{
-    Script, TIMEOUT, World, abort, commit, connect_with_retry, connect_xa, no, open_xa, start_server,
-    take_lamp, transaction, vote, yes,
+    Script, TIMEOUT, World, abort, by_flavor, commit, connect_with_retry, connect_xa, no, open_xa,
+    start_server, take_lamp, transaction, vote, xa_id, yes,
 };
 
 const SELL: &str = "insert into sold values ('lamp')";
@@ -182,9 +182,9 @@ async fn a_branch_rolled_back_by_hand_is_reported_as_lost() {
     let by_hand = listed
         .iter()
         .find(|(.., id)| id.ends_with("test/xa_by_hand/xa_by_hand"));
-    let (_, length, _, id) = by_hand.unwrap();
-    let (first, second) = id.split_at(*length);
-    world.run(&format!("xa rollback '{first}','{second}'")).await;
+    world
+        .run(&format!("xa rollback {}", xa_id(by_hand.unwrap())))
+        .await;
     let error = manager.commit(transaction(1), redo).await.unwrap_err();
     assert!(matches!(error, ResourceError::Failed { .. }));
     assert!(error.to_string().contains("nor its mark"), "{error}");
@@ -263,4 +263,42 @@ async fn ddl_waits_for_a_promise_whose_connection_is_closed() {
     commit(&restarted, 1, redo).await;
     world.run(rebuild).await;
     assert_eq!(world.lamps().await, (20, 1));
+}
+
+#[tokio::test]
+async fn xa_needs_the_privilege_to_list_branches_and_reservations_do_not() {
+    let world = World::new("xa_privilege").await;
+    world
+        .run("create user xa_privilege; grant all on xa_privilege.* to xa_privilege")
+        .await;
+    let mut options = world.options();
+    options.url = options.url.replace("root@", "xa_privilege@");
+    let reserving = world.reserving_with(options.clone()).await;
+    commit(&reserving, 1, yes(&reserving, 1, take_lamp()).await).await;
+    let connect = || connect_with_retry(|| MariaDb::connect_with(options.clone()));
+    let refusal = connect().await.xa().await.err();
+    assert_eq!(refusal.is_some(), by_flavor(false, true), "{refusal:?}");
+    if let Some(error) = refusal {
+        world.run(error.to_string().split_once('\n').unwrap().1).await;
+    }
+    let xa = world.xa_with(options.clone()).await;
+    commit(&xa, 2, yes(&xa, 2, take_lamp()).await).await;
+    assert_eq!(world.lamps().await, (18, 1));
+}
+
+/// MySQL compares the names of locks without regard to case, and a start kills the holders of the participant's locks.
+#[tokio::test]
+async fn a_start_spares_the_participant_of_a_database_whose_name_differs_in_case() {
+    let (lower, upper) = (World::new("folded").await, World::new("FOLDED").await);
+    let running = lower.xa().await;
+    let Ok(Preparation::Yes { redo }) = running.prepare(transaction(1), take_lamp()).await else {
+        panic!("expected a Yes")
+    };
+    let mut options = lower.options();
+    options.url.clone_from(&upper.url);
+    let (_started, voted) = (
+        lower.xa_with(options).await,
+        running.vote(transaction(1), redo).await,
+    );
+    assert!(matches!(voted, Ok(Preparation::Yes { .. })), "{voted:?}");
 }
