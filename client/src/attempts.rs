@@ -7,6 +7,7 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep_until, timeout_at};
 use tonic::{Code, Request, Status};
+use unanimo_core::Reach;
 use unanimo_core::mutants::{self, Mutant};
 use unanimo_proto::misdirection::is_misdirected;
 use unanimo_proto::transport::certificate_refused;
@@ -104,7 +105,7 @@ struct RetryState<'a> {
     started: Instant,
     deadline: Instant,
     backoff: Duration,
-    may_have_started: bool,
+    reach: Reach,
     /// The nodes with which this call has had a TLS or certificate failure. Any other error clears the set.
     tls_failed: BTreeSet<usize>,
     /// The number of consecutive TLS or certificate failures.
@@ -117,7 +118,7 @@ impl<'a> RetryState<'a> {
         if let Err(error) = Handle::try_current() {
             return Err(RetryFailure::NoAnswer {
                 reason: ErrorReason::BadState,
-                may_have_started: false,
+                reach: Reach::Unsent,
                 waited: started.elapsed(),
                 last_error: format!("calls must be made inside a tokio runtime: {error}"),
             });
@@ -128,7 +129,7 @@ impl<'a> RetryState<'a> {
             started,
             deadline: started + timeout.min(MAX_TIMEOUT),
             backoff: attempts.options.first_pause.max(MIN_BACKOFF),
-            may_have_started: false,
+            reach: Reach::Unsent,
             tls_failed: BTreeSet::new(),
             tls_failures: 0,
         })
@@ -150,12 +151,6 @@ impl<'a> RetryState<'a> {
         let last_error = format!("{}: {}", node.address(), describe(error));
         tracing::debug!(error = last_error, "attempt failed");
         let waited = self.started.elapsed();
-        let refused = |reason, may_have_started| RetryFailure::Refused {
-            reason,
-            message: error.message().to_owned(),
-            may_have_started,
-            waited,
-        };
         if certificate_refused(error) || is_tls_required(error) {
             self.note_tls_failure(index, node, error);
         } else {
@@ -173,18 +168,23 @@ impl<'a> RetryState<'a> {
             if reason == ErrorReason::WrongCluster || (is_forbidden && node.note_forbidden()) {
                 self.nodes.avoid(index);
             }
-            return Err(refused(reason, self.may_have_started));
+            return Err(RetryFailure::Refused {
+                reason,
+                message: error.message().to_owned(),
+                reach: self.reach.max(Reach::Refused),
+                waited,
+            });
         }
-        self.may_have_started |= !started_nothing(error);
-        let may_have_started = self.may_have_started;
+        self.reach = self.reach.max(reach_of(error));
+        let reach = self.reach;
         let no_answer = |reason| RetryFailure::NoAnswer {
             reason,
-            may_have_started,
+            reach,
             waited,
             last_error,
         };
         // The planted bug M21 (a missing reply counts as an abort) stops here, because a retry would find the outcome and hide the bug.
-        if mutants::is_on(Mutant::M21) && may_have_started {
+        if mutants::is_on(Mutant::M21) && reach == Reach::Unanswered {
             return Err(no_answer(ErrorReason::NoLeader));
         }
         if !matches!(reason, Some(ErrorReason::Overloaded)) {
@@ -193,11 +193,8 @@ impl<'a> RetryState<'a> {
         if self.all_refuse() {
             return Err(no_answer(ErrorReason::BadState));
         }
-        self.next_attempt(error).ok_or_else(|| match reason {
-            // Reports `PREMATURE` instead of a timeout, because an operator has to correct a clock.
-            Some(reason @ ErrorReason::Premature) => refused(reason, may_have_started),
-            _ => no_answer(reason.unwrap_or(ErrorReason::NoLeader)),
-        })
+        self.next_attempt(error)
+            .ok_or_else(|| no_answer(reason.unwrap_or(ErrorReason::NoLeader)))
     }
 
     fn note_tls_failure(&mut self, index: usize, node: &Node, error: &Status) {
@@ -239,9 +236,14 @@ fn suggests_another_node(error: &Status, until: Instant) -> bool {
     }
 }
 
-/// Whether the error is definite: it proves that the attempt had no effect. Any other error leaves that unknown.
-fn started_nothing(error: &Status) -> bool {
-    unanimo_proto::reason_of(error).is_some_and(ErrorReason::is_deferral)
-        || never_processed(error)
-        || is_tls_required(error)
+/// How far the attempt that ended with this error has got.
+fn reach_of(error: &Status) -> Reach {
+    if never_processed(error) {
+        Reach::Unsent
+    } else if unanimo_proto::reason_of(error).is_some_and(ErrorReason::is_deferral) || is_tls_required(error)
+    {
+        Reach::Refused
+    } else {
+        Reach::Unanswered
+    }
 }

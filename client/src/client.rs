@@ -137,9 +137,8 @@ impl Client {
     /// The outcome is final. `submit` retries until it has an answer or `timeout` has passed. It is idempotent: calling it again
     /// with the same id and branches gives the same outcome (R12).
     ///
-    /// If no coordinator accepts the request within `timeout`, the error is definite only if this is the first call with an id that
-    /// [`new_transaction`](Self::new_transaction) has just made. Any other call may be a retry of one that has committed, so the outcome is
-    /// [unknown](SubmitError::Unknown).
+    /// After a timeout the outcome is [unknown](SubmitError::Unknown). The error is definite only if the request could never be sent, and
+    /// this is the first call with an id that [`new_transaction`](Self::new_transaction) has just made.
     ///
     /// There is no read-your-writes guarantee: participants apply the decision after this call returns, usually within milliseconds, and an
     /// unreachable participant applies it once it is reachable again. Until then the transaction's locks are held.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use unanimo_core::{CallEnd, EarlierCall, LastRefusal, Members, TransactionId};
+use unanimo_core::{CallEnd, EarlierCall, LastRefusal, Members, Reach, TransactionId};
 use unanimo_proto::ErrorReason;
 
 use crate::new_ids::wrong_clock;
@@ -10,19 +10,17 @@ use crate::{CallError, CommitError, SubmitError};
 
 /// Why the retry loop ended without an answer.
 pub(crate) enum RetryFailure {
-    /// The last attempt was refused permanently, or it was refused with `PREMATURE` and no time was left for a retry.
+    /// The last attempt was refused permanently.
     Refused {
         reason: ErrorReason,
         message: String,
-        /// Whether an earlier attempt may have had an effect.
-        may_have_started: bool,
+        reach: Reach,
         waited: Duration,
     },
     /// The call timed out, no node accepts connections from this client, or the call was made outside a tokio runtime.
     NoAnswer {
         reason: ErrorReason,
-        /// Whether an attempt may have had an effect. If not, each coordinator was unreachable or refused the call temporarily.
-        may_have_started: bool,
+        reach: Reach,
         waited: Duration,
         last_error: String,
     },
@@ -38,7 +36,7 @@ impl RetryFailure {
             // Only a new id reaches this arm, so the local clock is wrong. For any other id this refusal maps to `Expired` or
             // `Unknown`.
             Self::Refused {
-                reason: reason @ (ErrorReason::Expired | ErrorReason::Premature),
+                reason: reason @ ErrorReason::Expired,
                 message,
                 ..
             } => SubmitError::Refused {
@@ -48,6 +46,16 @@ impl RetryFailure {
             Self::Refused { reason, message, .. } => SubmitError::Refused {
                 reason,
                 message: with_commit_caveat(earlier, message),
+            },
+            Self::NoAnswer {
+                reason: ErrorReason::Premature,
+                waited,
+                last_error,
+                ..
+            } if earlier != EarlierCall::SameId => SubmitError::Unknown {
+                transaction,
+                waited,
+                last_error: wrong_clock(&last_error),
             },
             Self::NoAnswer {
                 waited, last_error, ..
@@ -88,7 +96,7 @@ impl RetryFailure {
 
     /// Reclassifies the failure of a call that may lead to a commit. A refusal proves nothing about earlier attempts, so it becomes
     /// `NoAnswer` if one of them may have started the transaction. The exception is `EXPIRED`, after which nothing more happens under the
-    /// id. If no attempt has started anything, `NoAnswer` becomes `Refused`, but only for a first call: an earlier call may have committed,
+    /// id. If the request was never written, `NoAnswer` becomes `Refused`, but only for a first call: an earlier call may have committed,
     /// which leaves the outcome unknown.
     fn of_transaction(self, earlier: EarlierCall) -> Self {
         match (self.call_end(earlier), self) {
@@ -97,12 +105,12 @@ impl RetryFailure {
                 Self::Refused {
                     reason,
                     message,
-                    may_have_started,
+                    reach,
                     waited,
                 },
             ) => Self::NoAnswer {
                 reason,
-                may_have_started,
+                reach,
                 waited,
                 last_error: format!("{}: {message}", reason.as_str()),
             },
@@ -117,9 +125,9 @@ impl RetryFailure {
             ) => Self::Refused {
                 reason,
                 message: format!(
-                    "no coordinator accepted the request within {waited:?}; the last error was: {last_error}"
+                    "no coordinator could be reached within {waited:?}; the last error was: {last_error}"
                 ),
-                may_have_started: false,
+                reach: Reach::Unsent,
                 waited,
             },
             (_, unchanged) => unchanged,
@@ -129,19 +137,14 @@ impl RetryFailure {
     /// The conclusion from this failure about a transaction that the call may have started.
     pub(crate) fn call_end(&self, earlier: EarlierCall) -> CallEnd {
         match self {
-            Self::Refused {
-                reason,
-                may_have_started,
-                ..
-            } => {
+            Self::Refused { reason, reach, .. } => {
                 let refusal = match reason {
                     ErrorReason::Expired => LastRefusal::Expired,
-                    ErrorReason::Premature => LastRefusal::Premature,
                     _ => LastRefusal::Permanent,
                 };
-                CallEnd::of(earlier, *may_have_started, Some(refusal))
+                CallEnd::of(earlier, *reach, Some(refusal))
             }
-            Self::NoAnswer { may_have_started, .. } => CallEnd::of(earlier, *may_have_started, None),
+            Self::NoAnswer { reach, .. } => CallEnd::of(earlier, *reach, None),
         }
     }
 }
@@ -164,6 +167,12 @@ impl From<RetryFailure> for CallError {
     fn from(failure: RetryFailure) -> Self {
         match failure {
             RetryFailure::Refused { reason, message, .. } => Self::Refused { reason, message },
+            // Reports `PREMATURE` instead of a timeout, because an operator has to correct a clock.
+            RetryFailure::NoAnswer {
+                reason: reason @ ErrorReason::Premature,
+                last_error: message,
+                ..
+            } => Self::Refused { reason, message },
             RetryFailure::NoAnswer {
                 waited, last_error, ..
             } => Self::NoAnswer { waited, last_error },

@@ -428,19 +428,21 @@ async fn a_forgotten_transaction_may_have_committed() {
 }
 
 #[tokio::test]
-async fn a_new_id_with_a_refused_timestamp_had_no_effect_and_the_error_names_the_clock() {
-    for reason in [ErrorReason::Expired, ErrorReason::Premature] {
+async fn the_error_for_a_new_id_with_a_refused_timestamp_names_the_clock() {
+    let branches = || vec![("a".parse().unwrap(), Operation::new("x"))];
+    let key = "order 4711".parse().unwrap();
+    // A premature id becomes valid later, so a copy of the request may still start it.
+    for (reason, is_definite) in [(ErrorReason::Expired, true), (ErrorReason::Premature, false)] {
         let refused =
             || std::iter::repeat_with(move || Answer::Fail(refusal(reason, "id out of range"))).take(MANY);
         let (_coordinator, address) = ScriptedCoordinator::start(refused()).await;
         let client = client(&[&address]);
         let (_, submitted) = before_timeout(async || submit(&client, SHORT_TIMEOUT).await).await;
-        let branches = || vec![("a".parse().unwrap(), Operation::new("x"))];
-        let key = "order 4711".parse().unwrap();
         let keyed = async || client.submit_with_key(&key, branches(), SHORT_TIMEOUT).await;
         for error in [submitted.unwrap_err(), before_timeout(keyed).await.unwrap_err()] {
-            assert!(
+            assert_eq!(
                 matches!(&error, SubmitError::Refused { reason: received, .. } if *received == reason),
+                is_definite,
                 "{error}"
             );
             let text = error.to_string();
@@ -500,26 +502,21 @@ async fn a_request_that_reached_no_coordinator_had_no_effect() {
     assert!(message.contains(&address.to_string()), "{message}");
 }
 
+/// A proxy may have sent the request to a leader that commits it, and show the client only the refusals of its own retries.
 #[tokio::test]
-async fn a_request_that_every_coordinator_refused_temporarily_had_no_effect() {
+async fn a_request_that_was_refused_temporarily_until_its_timeout_has_an_unknown_outcome() {
     for reason in [ErrorReason::NoLeader, ErrorReason::Overloaded] {
         let (_coordinator, address) = ScriptedCoordinator::start(temporary_refusals(reason)).await;
         let client = client(&[&address]);
-        let submitted = before_timeout(async || submit(&client, SHORT_TIMEOUT).await).await;
-        let (received, message) = why_refused(submitted);
-        assert_eq!(received, reason);
-        assert!(message.contains("not now"), "{message}");
+        let (_, submitted) = before_timeout(async || submit(&client, SHORT_TIMEOUT).await).await;
+        let error = submitted.unwrap_err();
+        assert!(matches!(error, SubmitError::Unknown { .. }), "{error}");
+        assert!(error.to_string().contains("not now"), "{error}");
         let committed =
             before_timeout(async || begin_joined(&client).await.commit(SHORT_TIMEOUT).await).await;
         let error = committed.unwrap_err();
-        assert!(
-            matches!(&error, CommitError::Refused { reason: received, .. } if *received == reason),
-            "{error}"
-        );
-        assert!(
-            error.is_definite() && error.to_string().contains("not now"),
-            "{error}"
-        );
+        assert!(matches!(error, CommitError::Unknown { .. }), "{error}");
+        assert!(error.to_string().contains("not now"), "{error}");
     }
 }
 
@@ -805,13 +802,8 @@ async fn a_premature_id_is_retried_until_the_timeout() {
     let (coordinator, address) = ScriptedCoordinator::start(forever()).await;
     let (_, result) = before_timeout(async || submit(&client(&[&address]), SHORT_TIMEOUT).await).await;
     let error = result.unwrap_err();
-    // No attempt has started anything.
-    let reason = ErrorReason::Premature;
-    assert!(
-        matches!(&error, SubmitError::Refused { reason: received, .. } if *received == reason),
-        "{error}"
-    );
-    assert!(error.is_definite() && coordinator.requests().len() > 1);
+    assert!(matches!(error, SubmitError::Unknown { .. }), "{error}");
+    assert!(coordinator.requests().len() > 1);
 
     let unknown = Answer::Fail(Status::internal("proxy"));
     let (coordinator, address) = ScriptedCoordinator::start(std::iter::once(unknown).chain(forever())).await;

@@ -15,15 +15,25 @@ pub enum EarlierCall {
     SameId,
 }
 
-/// The refusal that ended a call. A call that timed out after transient errors has none. A refused attempt has started nothing.
+/// How far the attempts of a call have got. Of several attempts, the greatest value counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Reach {
+    /// The request was never written, for example because there was no connection.
+    Unsent,
+    /// The request was written, and refused. A proxy may have sent it several times, and the client sees only the reply to the last copy.
+    /// Every copy gets a permanent refusal, but a temporary one proves nothing about the others.
+    Refused,
+    /// The request was written, and may have started the transaction.
+    Unanswered,
+}
+
+/// The refusal that ended a call. A call that timed out after temporary errors has none.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LastRefusal {
     /// A retry gets the same refusal.
     Permanent,
     /// The id is older than the retention window.
     Expired,
-    /// The id's timestamp was still too far ahead of the cluster's clocks when the call timed out.
-    Premature,
 }
 
 /// The conclusion from a call without an answer.
@@ -43,26 +53,18 @@ pub enum CallEnd {
 }
 
 impl CallEnd {
-    /// The conclusion if the call ends now. `may_have_started` is true if any of its attempts may have started the transaction.
-    pub fn of(earlier: EarlierCall, may_have_started: bool, refusal: Option<LastRefusal>) -> Self {
-        match refusal {
+    /// The conclusion if the call ends now.
+    pub fn of(earlier: EarlierCall, reach: Reach, refusal: Option<LastRefusal>) -> Self {
+        use EarlierCall::{Join, None as First, SameKey};
+        match (refusal, reach, earlier) {
             // The id is new, so no earlier call can have used it. It looks expired only because a clock is wrong.
-            Some(LastRefusal::Expired)
-                if !may_have_started && matches!(earlier, EarlierCall::None | EarlierCall::SameKey) =>
-            {
-                Self::Refused
-            }
-            Some(LastRefusal::Expired) => Self::Expired,
-            Some(LastRefusal::Permanent) if !may_have_started => Self::Refused,
-            Some(LastRefusal::Permanent) => Self::Unknown,
-            _ if mutants::is_on(Mutant::M21) && may_have_started => Self::Aborted,
-            Some(LastRefusal::Premature) if !may_have_started && earlier != EarlierCall::SameId => {
-                Self::Refused
-            }
-            None if !may_have_started && matches!(earlier, EarlierCall::None | EarlierCall::Join) => {
-                Self::NotStarted
-            }
-            Some(LastRefusal::Premature) | None => Self::Unknown,
+            (Some(LastRefusal::Expired), Reach::Unsent | Reach::Refused, First | SameKey) => Self::Refused,
+            (Some(LastRefusal::Expired), _, _) => Self::Expired,
+            (Some(LastRefusal::Permanent), Reach::Unsent | Reach::Refused, _) => Self::Refused,
+            (Some(LastRefusal::Permanent), Reach::Unanswered, _) => Self::Unknown,
+            (None, Reach::Unanswered, _) if mutants::is_on(Mutant::M21) => Self::Aborted,
+            (None, Reach::Unsent, First | Join) => Self::NotStarted,
+            (None, _, _) => Self::Unknown,
         }
     }
 }
@@ -73,55 +75,20 @@ mod tests {
 
     #[test]
     fn only_a_call_that_started_nothing_ends_definitely() {
+        use CallEnd::{Expired, NotStarted, Refused, Unknown};
         use EarlierCall::{Join, None as First, SameId, SameKey};
-        use LastRefusal::{Expired, Permanent, Premature};
-        let started_nothing = [
-            (Some(Permanent), [CallEnd::Refused; 4]),
-            (
-                Some(Premature),
-                [
-                    CallEnd::Refused,
-                    CallEnd::Refused,
-                    CallEnd::Refused,
-                    CallEnd::Unknown,
-                ],
-            ),
-            (
-                Some(Expired),
-                [
-                    CallEnd::Refused,
-                    CallEnd::Expired,
-                    CallEnd::Refused,
-                    CallEnd::Expired,
-                ],
-            ),
-            (
-                None,
-                [
-                    CallEnd::NotStarted,
-                    CallEnd::NotStarted,
-                    CallEnd::Unknown,
-                    CallEnd::Unknown,
-                ],
-            ),
-        ];
-        for (refusal, ends) in started_nothing {
-            for (earlier, end) in [First, Join, SameKey, SameId].into_iter().zip(ends) {
-                assert_eq!(
-                    CallEnd::of(earlier, false, refusal),
-                    end,
-                    "{earlier:?}, {refusal:?}"
-                );
-                let may_have_started = match refusal {
-                    Some(Expired) => CallEnd::Expired,
-                    _ => CallEnd::Unknown,
-                };
-                assert_eq!(
-                    CallEnd::of(earlier, true, refusal),
-                    may_have_started,
-                    "{earlier:?}, {refusal:?}"
-                );
-            }
+        let (permanent, expired) = (Some(LastRefusal::Permanent), Some(LastRefusal::Expired));
+        for (reach, refusal, ends) in [
+            (Reach::Unsent, None, [NotStarted, NotStarted, Unknown, Unknown]),
+            (Reach::Refused, None, [Unknown; 4]),
+            (Reach::Refused, permanent, [Refused; 4]),
+            (Reach::Refused, expired, [Refused, Expired, Refused, Expired]),
+            (Reach::Unanswered, None, [Unknown; 4]),
+            (Reach::Unanswered, permanent, [Unknown; 4]),
+            (Reach::Unanswered, expired, [Expired; 4]),
+        ] {
+            let found = [First, Join, SameKey, SameId].map(|earlier| CallEnd::of(earlier, reach, refusal));
+            assert_eq!(found, ends, "{reach:?}, {refusal:?}");
         }
     }
 }

@@ -48,7 +48,7 @@ pub use branch::{
     Branch, BranchEffect, BranchEffects, BranchInput, Finish, JoinAnswer, JoinRequest, Phase as BranchPhase,
     PrepareRequest, Resolution, SharedPromise, Work,
 };
-pub use call_end::{CallEnd, EarlierCall, LastRefusal};
+pub use call_end::{CallEnd, EarlierCall, LastRefusal, Reach};
 pub use decision::{AbortReason, BUSY, Decision, IgnoreReason, Violation};
 pub use hold::{Hold, holds_of};
 pub use promise::{PromiseReports, PromiseState};

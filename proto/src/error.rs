@@ -122,7 +122,7 @@ impl ErrorReason {
         }
     }
 
-    /// Whether the refusal is temporary, and proves that the call started nothing.
+    /// Whether the refusal is temporary, and proves that this copy of the call started nothing.
     #[doc(hidden)]
     pub const fn is_deferral(self) -> bool {
         matches!(self, Self::Overloaded | Self::NoLeader | Self::Premature)

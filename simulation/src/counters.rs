@@ -117,7 +117,6 @@ counted! {
     AbortRecordedWithoutMembers "abort_recorded_without_members";
     OutcomeUnknownToItsInitiator "outcome_unknown_to_its_initiator";
     UnknownOutcomeRetried "unknown_outcome_retried";
-    NotStartedReported "not_started_reported";
     ResultLostAndCallRepeated "result_lost_and_call_repeated";
     UndecidedReported "undecided_reported";
     UnknownMemberFoundRegistered "unknown_member_found_registered";

@@ -27,10 +27,10 @@ pub(crate) enum Conclusion {
     Aborted,
     /// Definitely refused: no attempt of this call has started anything.
     Refused(crate::message::RefusalReason),
-    /// Timed out after every attempt got a transient refusal. Neither this call nor an earlier one has started anything.
+    /// Timed out before any attempt was sent. Neither this call nor an earlier one has started anything.
     NotStarted,
-    /// Timed out after every attempt was refused. The last refusal was for an id that is ahead of cluster time, perhaps by days. An earlier
-    /// call may have started the transaction.
+    /// Timed out after every attempt was refused. The last refusal was for an id that is ahead of cluster time, perhaps by days. The outcome
+    /// is unknown.
     Premature,
     /// The id has expired: the outcome is permanently unknown.
     Expired,

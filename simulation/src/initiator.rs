@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use unanimo_core::{
     BranchInput, CallEnd, EarlierCall, Generation, JoinAnswer, JoinRequest, LastRefusal, Members, Operation,
-    RequestHash, Timestamp, TransactionId,
+    Reach, RequestHash, Timestamp, TransactionId,
 };
 
 use crate::counters::Sometimes;
@@ -298,8 +298,13 @@ impl World {
             return;
         }
         let is_final = why.is_some_and(RefusalReason::is_final);
-        initiator.may_have_started |= !is_final && !why.is_some_and(RefusalReason::started_nothing);
-        let conclusion = conclusion_from(initiator.earlier, initiator.may_have_started, why);
+        // The simulated network has no connections that could fail, so every attempt is written.
+        let reach = match is_final || why.is_some_and(RefusalReason::started_nothing) {
+            true => Reach::Refused,
+            false => Reach::Unanswered,
+        };
+        initiator.reach = initiator.reach.max(reach);
+        let conclusion = conclusion_from(initiator.earlier, initiator.reach, why);
         // A final refusal ends the call. Only mutant M21 concludes Aborted without an answer.
         if is_final || conclusion == Conclusion::Aborted {
             return self.conclude_own(node_index, conclusion);
@@ -347,7 +352,6 @@ impl World {
         let asked_again = self.initiators[node_index].lacks_outcome();
         match conclusion {
             Conclusion::Unknown => self.observer.sometimes(Sometimes::OutcomeUnknownToItsInitiator),
-            Conclusion::NotStarted => self.observer.sometimes(Sometimes::NotStartedReported),
             _ if asked_again => self.observer.sometimes(Sometimes::UnknownOutcomeRetried),
             _ => {}
         }
@@ -413,7 +417,7 @@ impl World {
         }
         initiator.since = self.now;
         initiator.earlier = EarlierCall::SameId;
-        initiator.may_have_started = false;
+        initiator.reach = Reach::Unsent;
         initiator.backoff.reset();
         initiator.deadline = self.now + timeout;
         self.attempt(node_index);
@@ -421,19 +425,20 @@ impl World {
 }
 
 /// The conclusion if the call ends after this refusal. `why` is None if there was no reply.
-fn conclusion_from(earlier: EarlierCall, may_have_started: bool, why: Option<RefusalReason>) -> Conclusion {
+fn conclusion_from(earlier: EarlierCall, reach: Reach, why: Option<RefusalReason>) -> Conclusion {
     let refusal = match why {
         Some(RefusalReason::Expired) => Some(LastRefusal::Expired),
-        Some(RefusalReason::Premature) => Some(LastRefusal::Premature),
         Some(why) if why.is_final() => Some(LastRefusal::Permanent),
         _ => None,
     };
-    match (CallEnd::of(earlier, may_have_started, refusal), why) {
+    match (CallEnd::of(earlier, reach, refusal), why) {
         (CallEnd::Refused, Some(why)) => Conclusion::Refused(why),
         (CallEnd::Refused, None) => unreachable!("call ended as refused without a refusal reason"),
         (CallEnd::NotStarted, _) => Conclusion::NotStarted,
         (CallEnd::Expired, _) => Conclusion::Expired,
-        (CallEnd::Unknown, Some(RefusalReason::Premature)) if !may_have_started => Conclusion::Premature,
+        (CallEnd::Unknown, Some(RefusalReason::Premature)) if reach == Reach::Refused => {
+            Conclusion::Premature
+        }
         (CallEnd::Unknown, _) => Conclusion::Unknown,
         (CallEnd::Aborted, _) => Conclusion::Aborted,
     }

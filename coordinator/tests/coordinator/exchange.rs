@@ -10,7 +10,7 @@ use crate::cluster::{
 use futures::future::join_all;
 use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _};
 use tokio::time::Instant;
-use tonic::{Request, Status};
+use tonic::Status;
 use unanimo_core::Decision;
 use unanimo_proto::exchange::{InitiatorCall, Initiators, StreamClient};
 use unanimo_proto::v1::initiator_answer::Answer;
@@ -146,63 +146,4 @@ async fn time_to_stop(cluster: &mut TestCluster, index: usize, a: &TestParticipa
     let took = begun.elapsed();
     assert!(submit(&caller, request()).await.is_err());
     took
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_refusal_of_a_proxys_retry_leaves_the_outcome_unknown() {
-    fn via_proxy<Q>(attempt: u32, message: Q) -> Request<Q> {
-        let mut request = Request::new(message);
-        request
-            .metadata_mut()
-            .insert("x-envoy-attempt-count", attempt.into());
-        request
-    }
-    let mut cluster = TestCluster::start(3).await;
-    let a = TestParticipant::start(&cluster, "a").await;
-    for index in 0..3 {
-        cluster.stop_node(index).await;
-    }
-    cluster.start_node(0);
-    crate::cluster::eventually("the node answers", async || cluster.poll_status(0).await).await;
-    let mut client = cluster.coordinator(0).await;
-    let request = submit_request(new_transaction(), &[(&a, "debit")]);
-    let commit = v1::CommitTransactionRequest {
-        cluster: request.cluster.clone(),
-        transaction: request.transaction.clone(),
-        participants: vec!["a".into()],
-        ..Default::default()
-    };
-    for (attempt, expected) in [(1, ErrorReason::NoLeader), (2, ErrorReason::OutcomeUnknown)] {
-        let opener = client.clone();
-        let stream = StreamClient::new(move |calls| {
-            let mut client = opener.clone();
-            async move {
-                Ok(client
-                    .exchange(via_proxy(attempt, calls))
-                    .await?
-                    .into_inner()
-                    .boxed())
-            }
-            .boxed()
-        });
-        for error in [
-            client
-                .submit(via_proxy(attempt, request.clone()))
-                .await
-                .unwrap_err(),
-            client
-                .commit(via_proxy(attempt, commit.clone()))
-                .await
-                .unwrap_err(),
-            submit(&stream, request.clone()).await.unwrap_err(),
-        ] {
-            assert_eq!(reason_of(&error), Some(expected), "{error}");
-        }
-    }
-    let malformed = v1::CommitTransactionRequest {
-        participants: Vec::new(),
-        ..commit
-    };
-    let error = client.commit(via_proxy(2, malformed)).await.unwrap_err();
-    assert_eq!(reason_of(&error), Some(ErrorReason::Malformed), "{error}");
 }

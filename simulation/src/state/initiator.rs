@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use unanimo_core::participant::Backoff;
-use unanimo_core::{EarlierCall, Generation, Request, TransactionId};
+use unanimo_core::{EarlierCall, Generation, Reach, Request, TransactionId};
 
 use crate::event::Conclusion;
 use crate::schedule::{Time, Work};
@@ -39,8 +39,7 @@ pub(crate) struct Initiator {
     pub(crate) since: Time,
     /// The earlier call that may have started the transaction.
     pub(crate) earlier: EarlierCall,
-    /// Whether an attempt of this call may have started the transaction.
-    pub(crate) may_have_started: bool,
+    pub(crate) reach: Reach,
     pub(crate) id: Option<TransactionId>,
     pub(crate) request: Option<Rc<Request>>,
     /// The participants that hold its operations, with their generations.
@@ -58,7 +57,7 @@ impl Initiator {
             backoff: Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF),
             since: 0,
             earlier: EarlierCall::None,
-            may_have_started: false,
+            reach: Reach::Unsent,
             id: None,
             request: None,
             joined: BTreeMap::new(),

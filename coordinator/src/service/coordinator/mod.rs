@@ -3,7 +3,6 @@
 
 mod counting;
 mod inquiries;
-mod proxy_retry;
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -30,15 +29,11 @@ use crate::driver::{Driver, DriverError};
 use crate::ids::IdSource;
 use crate::metrics::Call;
 use counting::{count_answers, counted, is_forwarded};
-use proxy_retry::ProxyAttempt;
 
 /// Serves `unanimo.v1.Coordinator`. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct CoordinatorService {
     context: Arc<Context>,
-    /// If this clone serves the calls of a stream, whether a proxy has retried that stream. A proxy that retries a stream replays its
-    /// calls.
-    stream_attempt: ProxyAttempt,
 }
 
 pub(crate) struct Context {
@@ -78,14 +73,7 @@ impl CoordinatorService {
             begins: RateLimit::new(config.limits.begins_per_second),
             stopping,
         });
-        Ok(Self {
-            context,
-            stream_attempt: ProxyAttempt::First,
-        })
-    }
-
-    fn proxy_attempt<Q>(&self, request: &Request<Q>) -> ProxyAttempt {
-        self.stream_attempt.max(ProxyAttempt::of(request.metadata()))
+        Ok(Self { context })
     }
 
     /// Runs a transaction with the operations of its branches.
@@ -131,7 +119,6 @@ impl Coordinator for CoordinatorService {
     type ExchangeStream = Answers<Initiators>;
 
     async fn submit(&self, request: Request<v1::SubmitRequest>) -> GrpcResult<v1::SubmitReply> {
-        let attempt = self.proxy_attempt(&request);
         counted(Call::Submit, request, async |request| {
             let message = request.get_ref();
             check_cluster(&self.cluster, &message.cluster)?;
@@ -154,7 +141,6 @@ impl Coordinator for CoordinatorService {
             }))
         })
         .await
-        .map_err(|error| attempt.qualify(error))
     }
 
     async fn begin(&self, request: Request<v1::BeginRequest>) -> GrpcResult<v1::BeginReply> {
@@ -178,7 +164,6 @@ impl Coordinator for CoordinatorService {
         &self,
         request: Request<v1::CommitTransactionRequest>,
     ) -> GrpcResult<v1::CommitTransactionReply> {
-        let attempt = self.proxy_attempt(&request);
         counted(Call::Commit, request, async |request| {
             let message = request.get_ref();
             check_cluster(&self.cluster, &message.cluster)?;
@@ -199,7 +184,6 @@ impl Coordinator for CoordinatorService {
             }))
         })
         .await
-        .map_err(|error| attempt.qualify(error))
     }
 
     async fn abort(
@@ -306,11 +290,7 @@ impl Coordinator for CoordinatorService {
                 ..answers
             })
         };
-        let service = Self {
-            stream_attempt: self.proxy_attempt(&request),
-            ..self.clone()
-        };
-        let answers = answer_initiators(&service, request, self.stopping.clone().cancelled_owned());
+        let answers = answer_initiators(self, request, self.stopping.clone().cancelled_owned());
         Ok(answers.map(|answers| answers.map(name_leader).boxed()))
     }
 }
