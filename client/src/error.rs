@@ -21,9 +21,9 @@ pub enum ClientError {
 /// Why `submit` has no outcome.
 #[derive(Debug, Error)]
 pub enum SubmitError {
-    /// Either the cluster refused the request permanently without starting it, or this was the first call with its id and no coordinator
-    /// accepted it before the timeout: each was unreachable or refused it temporarily ([`ErrorReason::NoLeader`]). Definite for *this
-    /// call*: it had no effect and will have none.
+    /// Either the cluster refused the request permanently without starting it, or this was the first call with its id and it could not be
+    /// sent to any coordinator before the timeout ([`ErrorReason::NoLeader`]). Definite for *this call*: it had no effect and will have
+    /// none.
     ///
     /// It proves nothing about an earlier call with the same id or key that ended in [`Unknown`](Self::Unknown) or
     /// [`KeyUnknown`](Self::KeyUnknown). That earlier call may still commit, because its prepared members inquire about the decision. For
@@ -49,6 +49,8 @@ pub enum SubmitError {
     /// An attempt of this call or of an earlier call may have started the transaction, and no outcome arrived: the call timed out, no
     /// coordinator accepted this client's connections, or a later attempt of this call was refused. Indefinite: the transaction may have
     /// committed, may still commit, or may never commit.
+    ///
+    /// A call that was refused temporarily until its timeout ends here, too: a proxy may have delivered another copy of it.
     #[error(
         "the outcome of transaction {transaction} is unknown after {waited:?} ({last_error}); \
          submit it again with the same id, or ask for its outcome by id"
@@ -116,7 +118,7 @@ pub enum CommitError {
         doom: Doom,
     },
     /// Either the commit was refused permanently and started nothing, or it was the transaction's first commit call, made through
-    /// [`InteractiveTransaction::commit`](crate::InteractiveTransaction::commit), and no coordinator accepted it before the timeout.
+    /// [`InteractiveTransaction::commit`](crate::InteractiveTransaction::commit), and it could not be sent before the timeout.
     /// Definite for *this call*; it proves nothing about an earlier one that ended in [`Unknown`](Self::Unknown), as
     /// [`SubmitError::Refused`] explains.
     #[error("this commit was refused and had no effect: {message}")]
@@ -227,6 +229,17 @@ pub enum Doom {
         /// The participant that lost its work.
         participant: ParticipantId,
     },
+    /// A service replied with an error after it had joined, so it may hold only a part of the call's work.
+    #[error("a call failed with {status} after participant {participant} had joined")]
+    Failed {
+        /// The participant that holds work of the call.
+        participant: ParticipantId,
+        /// The HTTP or gRPC status of the reply.
+        status: String,
+    },
+    /// The transaction's deadline has passed. Calls after it are not sent, and the participants release their work.
+    #[error("its deadline has passed; give `Client::begin` a timeout that covers all calls")]
+    DeadlinePassed,
     /// A participant released its work before the transaction's deadline.
     #[error(
         "participant {participant} released its work after {held:?} (ParticipantOptions::joined_for_at_most)"

@@ -9,7 +9,7 @@ use futures::FutureExt as _;
 use futures::future::{BoxFuture, ready};
 use http::{HeaderMap, HeaderValue};
 use tokio::time::{Instant, sleep};
-use tonic::Status;
+use tonic::{Code, Status};
 use tower::{Layer, Service};
 use unanimo_core::{
     ClusterId, Decision, EarlierCall, Generation, Members, ParticipantId, Timestamp, TransactionId,
@@ -18,6 +18,7 @@ use unanimo_core::{
 use unanimo_proto::transport::{Clock as _, SystemClock};
 use unanimo_proto::{
     BRANCH_KEY, BadContext, BranchReport, BranchState, CONTEXT_KEY, Context, HOLD_KEY, never_sent,
+    refuse_call,
 };
 use unanimo_trace::{Span, TraceContext};
 
@@ -36,8 +37,8 @@ const ABORT_TIMEOUT: Duration = Duration::from_secs(5);
 ///
 /// Calls to one participant have to be sequential: it refuses an operation while another one of the same transaction is running.
 ///
-/// A call that fails or is cancelled may have joined some of its operations, and a retry would join them again. Unless the service
-/// guarantees otherwise, abort and begin a new transaction.
+/// A call that fails or is cancelled may have joined a part of its work, so the transaction can then only be aborted: see [`Doom`]. It may
+/// go on if the call failed to connect, or if the service reports that the call has joined nothing.
 ///
 /// Participants release work that is not committed by the deadline. A transaction that is dropped without commit or abort is aborted in the
 /// background, on a best-effort basis: with a single abort call, and only if it is dropped inside a tokio runtime.
@@ -167,6 +168,7 @@ impl InteractiveTransaction {
             let mut progress = self.shared.lock();
             progress.ended = true;
             progress.check_holds();
+            progress.doom(self.shared.remaining().is_none().then_some(Doom::DeadlinePassed));
             if progress.calls_in_flight > 0 {
                 let calls = progress.calls_in_flight;
                 return Err(CommitError::CallsUnderWay { transaction, calls });
@@ -180,7 +182,7 @@ impl InteractiveTransaction {
             progress.branches.keys().cloned().collect()
         };
         // An immediate abort would race with a commit that a coordinator has received. After the deadline no abort is needed.
-        let remaining = self.shared.ends.saturating_duration_since(Instant::now());
+        let remaining = self.shared.remaining().unwrap_or_default();
         self.abort_delay = (timeout < remaining).then_some(timeout);
         let committed = self
             .client
@@ -234,13 +236,18 @@ impl Drop for InteractiveTransaction {
 }
 
 impl SharedTransaction {
-    fn context(&self) -> Result<HeaderValue, Status> {
+    /// The time until the deadline. None once it has passed: the context carries whole milliseconds, and 0 means the same.
+    fn remaining(&self) -> Option<Duration> {
         let remaining = self.ends.saturating_duration_since(Instant::now());
-        // The wire format carries whole milliseconds, and 0 means that the deadline has passed.
-        if remaining < Duration::from_millis(1) {
+        (remaining >= Duration::from_millis(1)).then_some(remaining)
+    }
+
+    fn context(&self) -> Result<HeaderValue, Status> {
+        let Some(remaining) = self.remaining() else {
+            self.lock().doom(Some(Doom::DeadlinePassed));
             let transaction = self.transaction;
             return Err(BadContext::Expired { transaction }.into());
-        }
+        };
         let context = Context {
             cluster: self.cluster.clone(),
             transaction: self.transaction,
@@ -254,7 +261,8 @@ impl SharedTransaction {
     }
 
     /// Updates the state from the reply to a call.
-    fn note_reply(&self, called: Instant, headers: &HeaderMap) {
+    fn note_reply<R>(&self, called: Instant, reply: &http::Response<R>) {
+        let headers = reply.headers();
         let reported = self.report_of(headers);
         let mut progress = self.lock();
         let doom = match reported {
@@ -264,7 +272,7 @@ impl SharedTransaction {
                         .log_hold_limit(self.transaction, &report.participant, time);
                     progress.note_hold(&report.participant, called, time);
                 }
-                progress.note_report(report)
+                progress.note_report(report, error_status(reply))
             }
             Err(problem) => Some(Doom::Unreported { problem }),
         };
@@ -318,7 +326,8 @@ impl Progress {
         self.doom(doom);
     }
 
-    fn note_report(&mut self, report: BranchReport) -> Option<Doom> {
+    /// Notes the report of a reply, whose status is `error` unless the call succeeded.
+    fn note_report(&mut self, report: BranchReport, error: Option<String>) -> Option<Doom> {
         let BranchReport {
             participant,
             generation,
@@ -337,7 +346,11 @@ impl Progress {
         if restarted {
             return Some(Doom::Restarted { participant });
         }
-        (state == BranchState::Refused).then_some(Doom::Refused { participant })
+        match state {
+            BranchState::Untouched => None,
+            BranchState::Joined => error.map(|status| Doom::Failed { participant, status }),
+            BranchState::Refused => Some(Doom::Refused { participant }),
+        }
     }
 
     /// Keeps the first reason: later ones often follow from it.
@@ -353,6 +366,16 @@ fn continue_trace(headers: &mut HeaderMap) {
     {
         trace.write_to(headers);
     }
+}
+
+/// The status of a reply, if it is an error of HTTP or gRPC. The error of a streaming method may come too late, in the trailers.
+fn error_status<R>(reply: &http::Response<R>) -> Option<String> {
+    let http = reply.status();
+    if http.is_client_error() || http.is_server_error() {
+        return Some(format!("HTTP status {http}"));
+    }
+    let code = Code::from_bytes(reply.headers().get("grpc-status")?.as_bytes());
+    (code != Code::Ok).then(|| format!("gRPC status {code:?}"))
 }
 
 /// The participant's hold time, if it is shorter than the transaction's remaining time.
@@ -407,7 +430,7 @@ where
                 continue_trace(request.headers_mut());
                 guard
             }
-            Err(refused) => return ready(Ok(refused.into_http())).boxed(),
+            Err(refused) => return ready(Ok(refuse_call(request.headers(), refused))).boxed(),
         };
         let answered = self.inner.call(request);
         async move {
@@ -448,7 +471,7 @@ impl CallGuard {
     fn end<R, E: std::error::Error + 'static>(mut self, answer: &Result<http::Response<R>, E>) {
         self.answered = true;
         match answer {
-            Ok(response) => self.shared.note_reply(self.called, response.headers()),
+            Ok(response) => self.shared.note_reply(self.called, response),
             Err(error) if never_sent(error) => {}
             Err(error) => {
                 let last_error = error_chain(error);

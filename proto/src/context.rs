@@ -16,9 +16,11 @@
 use std::fmt::Write as _;
 use std::time::Duration;
 
+use http::header::CONTENT_TYPE;
+use http::{HeaderMap, StatusCode};
 use sha2::{Digest, Sha256};
 use thiserror::Error;
-use tonic::Status;
+use tonic::{Code, Status};
 use unanimo_core::{ClusterId, Generation, ParticipantId, Timestamp, TransactionId};
 
 use crate::{ErrorReason, refusal};
@@ -148,6 +150,25 @@ impl From<BadContext> for Status {
         };
         refusal(reason, format!("{error}; nothing was done"))
     }
+}
+
+/// The reply to a call of the application that is refused before it reaches its service. `request` has the headers of the call.
+///
+/// gRPC reports errors in the headers of a `200 OK`, which any other caller would read as success. Such a caller gets an HTTP error, with
+/// the explanation in the header `grpc-message`.
+pub fn refuse_call<B: Default>(request: &HeaderMap, error: Status) -> http::Response<B> {
+    let code = error.code();
+    let mut reply = error.into_http();
+    let content_type = request.get(CONTENT_TYPE);
+    if content_type.is_some_and(|value| value.as_bytes().starts_with(b"application/grpc")) {
+        return reply;
+    }
+    reply.headers_mut().remove(CONTENT_TYPE);
+    *reply.status_mut() = match code {
+        Code::FailedPrecondition => StatusCode::CONFLICT,
+        _ => StatusCode::BAD_REQUEST,
+    };
+    reply
 }
 
 impl Context {

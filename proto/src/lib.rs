@@ -22,7 +22,9 @@ mod participant_version;
 mod reflection;
 mod settlement;
 
-pub use context::{BRANCH_KEY, BadContext, BranchReport, BranchState, CONTEXT_KEY, Context, HOLD_KEY};
+pub use context::{
+    BRANCH_KEY, BadContext, BranchReport, BranchState, CONTEXT_KEY, Context, HOLD_KEY, refuse_call,
+};
 #[allow(deprecated, reason = "exports the alias")]
 pub use convert::Registering;
 pub use convert::{

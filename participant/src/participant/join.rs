@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use tokio::sync::oneshot;
-use unanimo_core::{BranchInput, JoinAnswer, JoinRequest, Operation, TransactionId};
+use unanimo_core::{BranchInput, JoinAnswer, JoinRequest, Operation, ParticipantId, TransactionId};
 use unanimo_proto::{BadContext, BranchReport, BranchState, Context};
 
 use super::Participant;
@@ -79,6 +79,11 @@ impl Participant {
                 Err(JoinError::Unknown(refused.into()))
             }
         }
+    }
+
+    /// The participant's name in transactions.
+    pub(crate) fn name(&self) -> &ParticipantId {
+        &self.inner.options.name
     }
 
     /// Maximum time for which the work of an interactive transaction is held.

@@ -1,7 +1,9 @@
-//! Enlistment of a service's own gRPC calls in interactive transactions.
+//! Enlistment of a service's own calls in interactive transactions.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{self, Poll};
+use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, ready};
@@ -12,20 +14,20 @@ use tonic::server::NamedService;
 use tower::{Layer, Service};
 use unanimo_proto::{
     BRANCH_KEY, BadContext, BranchReport, BranchState, CONTEXT_KEY, Context, ErrorReason, HOLD_KEY, refusal,
-    whole_milliseconds,
+    refuse_call, whole_milliseconds,
 };
 use unanimo_trace::{Span, TraceContext};
 
-use crate::{Bytes, JoinError, Participant, TransactionId};
+use crate::{Bytes, JoinError, Participant, ParticipantId, TransactionId};
 
-/// Tower layer that lets the methods of a gRPC service take part in interactive transactions.
+/// Tower layer that lets the methods of a gRPC or HTTP service take part in interactive transactions.
 ///
 /// It reads the transaction's context from the metadata of a call, and puts an [`Enlistment`] into the request. The reply's metadata
 /// reports the state of the branch, even if the reply is an error. A call without a context passes unchanged. If the context is malformed,
-/// expired or from another cluster, the layer counts the call and refuses it before the method runs.
+/// expired or from another cluster, the layer counts the call and refuses it before the method runs, with a gRPC or HTTP error.
 ///
-/// A method must not pass its request's metadata to another service: the client would not learn that the other service has joined, and
-/// would commit without it.
+/// The layer takes the context out of the request. So a service to which the method forwards its headers is called outside the transaction,
+/// and cannot join it without the client's knowledge.
 ///
 /// ```
 /// use unanimo_participant::{Bytes, Enlistment, JoinLayer, Participant};
@@ -103,21 +105,29 @@ where
 
     fn call(&mut self, mut request: http::Request<B>) -> Self::Future {
         let Some(text) = context_of(request.headers()) else {
+            // An outer layer has taken the context. It reports for this participant, too.
+            if let Some(enlistment) = request.extensions_mut().get_mut::<Enlistment>() {
+                enlistment.participant = self.participant.clone();
+            }
             return self.inner.call(request).boxed();
         };
         let context = match self.participant.read_context(text) {
             Ok(context) => context,
-            Err(error) => return ready(Ok(Status::from(error).into_http())).boxed(),
+            Err(error) => return ready(Ok(refuse_call(request.headers(), error.into()))).boxed(),
         };
+        request.headers_mut().remove(CONTEXT_KEY);
         let span = begin_span(request.headers(), context.transaction);
         let enlistment = Enlistment::new(self.participant.clone(), context);
         request.extensions_mut().insert(enlistment.clone());
         let answered = span.enter(|| self.inner.call(request));
         let reporting = async move {
             let mut response = answered.await?;
-            add_report(response.headers_mut(), enlistment.close());
-            if let Some(hold) = enlistment.hold_ms() {
-                response.headers_mut().insert(HOLD_KEY, hold.into());
+            let (reports, hold) = enlistment.close();
+            add_reports(response.headers_mut(), enlistment.report_untouched(), reports);
+            if let Some(hold) = hold {
+                response
+                    .headers_mut()
+                    .insert(HOLD_KEY, whole_milliseconds(hold).into());
             }
             Ok::<_, S::Error>(response)
         };
@@ -125,27 +135,20 @@ where
     }
 }
 
-/// Adds a branch report to a reply. The reply may already carry a report from an inner layer, or from a service to which the method has
-/// forwarded the call.
+/// Writes the branch reports into a reply: those of the call's `work`, or `untouched` if there is none.
 ///
-/// Keeps each readable report of work in this transaction, because the client would otherwise commit without that participant. If two
-/// reports remain, the client aborts.
-fn add_report(headers: &mut HeaderMap, mut own: BranchReport) {
+/// The method may return the reply of another service. Its reports of work in this transaction stay, because the client would otherwise
+/// commit without that participant.
+fn add_reports(headers: &mut HeaderMap, untouched: BranchReport, work: Vec<BranchReport>) {
     let parse = |value: &HeaderValue| BranchReport::from_wire(value.to_str().ok()?).ok();
-    let mut reports = Vec::new();
-    for inner in headers.get_all(BRANCH_KEY).iter().filter_map(parse) {
-        if (&inner.cluster, inner.transaction) != (&own.cluster, own.transaction) {
-            // The method has run a transaction of its own.
-            continue;
-        }
-        if (&inner.participant, inner.generation) == (&own.participant, own.generation) {
-            own.state = own.state.max(inner.state);
-        } else if inner.state != BranchState::Untouched {
-            reports.push(inner);
-        }
-    }
-    if reports.is_empty() || own.state != BranchState::Untouched {
-        reports.push(own);
+    let is_work = |report: &BranchReport| {
+        (&report.cluster, report.transaction) == (&untouched.cluster, untouched.transaction)
+            && report.state != BranchState::Untouched
+    };
+    let forwarded = headers.get_all(BRANCH_KEY).iter().filter_map(parse);
+    let mut reports: Vec<_> = forwarded.chain(work).filter(is_work).collect();
+    if reports.is_empty() {
+        reports.push(untouched);
     }
     headers.remove(BRANCH_KEY);
     for report in reports {
@@ -178,39 +181,51 @@ fn context_of(headers: &HeaderMap) -> Option<Result<&str, BadContext>> {
 /// into the extensions of the request. Clones belong to the same call.
 #[derive(Clone)]
 pub struct Enlistment {
+    participant: Participant,
     call: Arc<EnlistedCall>,
 }
 
 struct EnlistedCall {
-    participant: Participant,
     context: Context,
     arrived: Instant,
-    progress: Mutex<JoinProgress>,
+    progress: Mutex<CallProgress>,
 }
 
-struct JoinProgress {
-    state: BranchState,
-    /// Number of running operations. A dropped operation stays counted, because its result is unknown.
-    in_flight: usize,
+#[derive(Default)]
+struct CallProgress {
+    /// More than one only behind the layers of several participants.
+    branches: BTreeMap<ParticipantId, BranchProgress>,
     /// True once the reply is complete and cannot report any further operation.
     closed: bool,
 }
 
-impl Enlistment {
-    fn new(participant: Participant, context: Context) -> Self {
-        let progress = JoinProgress {
+/// What a call has done at one participant.
+struct BranchProgress {
+    participant: Participant,
+    state: BranchState,
+    /// Number of running operations. A dropped operation stays counted, because its result is unknown.
+    in_flight: usize,
+}
+
+impl CallProgress {
+    fn at(&mut self, participant: &Participant) -> &mut BranchProgress {
+        let branch = self.branches.entry(participant.name().clone());
+        branch.or_insert_with(|| BranchProgress {
+            participant: participant.clone(),
             state: BranchState::Untouched,
             in_flight: 0,
-            closed: false,
-        };
-        Self {
-            call: Arc::new(EnlistedCall {
-                participant,
-                context,
-                arrived: Instant::now(),
-                progress: Mutex::new(progress),
-            }),
-        }
+        })
+    }
+}
+
+impl Enlistment {
+    fn new(participant: Participant, context: Context) -> Self {
+        let call = Arc::new(EnlistedCall {
+            context,
+            arrived: Instant::now(),
+            progress: Mutex::default(),
+        });
+        Self { participant, call }
     }
 
     /// The enlistment of this call, if it belongs to a transaction.
@@ -249,12 +264,7 @@ impl Enlistment {
     ///
     /// [`JoinError`], which shows whether the transaction is unchanged. It converts into a status for the caller.
     pub async fn join(&self, operation: Bytes) -> Result<(), JoinError> {
-        let EnlistedCall {
-            participant,
-            context,
-            arrived,
-            ..
-        } = &*self.call;
+        let (participant, context, arrived) = (&self.participant, &self.call.context, self.call.arrived);
         let remaining = context.remaining.saturating_sub(arrived.elapsed());
         if remaining.is_zero() {
             let transaction = context.transaction;
@@ -269,7 +279,7 @@ impl Enlistment {
                 participant.count_join(&late);
                 return late;
             }
-            progress.in_flight += 1;
+            progress.at(participant).in_flight += 1;
         }
         let context = Context {
             remaining,
@@ -277,37 +287,46 @@ impl Enlistment {
         };
         let joined = participant.join(&context, operation).await;
         let mut progress = self.lock();
-        progress.in_flight -= 1;
+        let branch = progress.at(participant);
+        branch.in_flight -= 1;
         let state = match &joined {
             Ok(()) => BranchState::Joined,
             Err(error) if error.changed_nothing() => BranchState::Untouched,
             Err(_) => BranchState::Refused,
         };
-        progress.state = progress.state.max(state);
+        branch.state = branch.state.max(state);
         joined
     }
 
-    /// How long the participant holds the work of this call, if that is shorter than the transaction's
-    /// remaining time.
-    fn hold_ms(&self) -> Option<u32> {
-        let longest = self.call.participant.max_hold_time();
-        let is_capped = self.call.context.remaining > longest && self.lock().state == BranchState::Joined;
-        is_capped.then(|| whole_milliseconds(longest))
-    }
-
-    /// Refuses further operations, and reports the state of the branch.
-    fn close(&self) -> BranchReport {
+    /// Refuses further operations. Returns the reports of the branches, and how long their work is held if that is shorter than the
+    /// transaction's remaining time.
+    fn close(&self) -> (Vec<BranchReport>, Option<Duration>) {
         let mut progress = self.lock();
         progress.closed = true;
-        let state = if progress.in_flight == 0 {
-            progress.state
-        } else {
-            BranchState::Refused
+        let report = |branch: &BranchProgress| {
+            let state = match branch.in_flight {
+                0 => branch.state,
+                _ => BranchState::Refused,
+            };
+            branch.participant.report(self.transaction(), state)
         };
-        self.call.participant.report(self.transaction(), state)
+        let branches = progress.branches.values();
+        let joined = branches
+            .clone()
+            .filter(|branch| branch.state == BranchState::Joined);
+        let hold = joined.map(|branch| branch.participant.max_hold_time()).min();
+        (
+            branches.map(report).collect(),
+            hold.filter(|hold| *hold < self.call.context.remaining),
+        )
     }
 
-    fn lock(&self) -> MutexGuard<'_, JoinProgress> {
+    fn report_untouched(&self) -> BranchReport {
+        self.participant
+            .report(self.transaction(), BranchState::Untouched)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, CallProgress> {
         self.call.progress.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -329,7 +348,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reply_reports_each_participant_with_work_once() {
+    fn a_reply_reports_all_work_in_its_transaction() {
         use BranchState::{Joined, Refused, Untouched};
         let own = |state| report("own", 1, state);
         let other = |state| report("other", 1, state);
@@ -338,13 +357,12 @@ mod tests {
             (other(Joined), Joined, vec![other(Joined), own(Joined)]),
             (other(Untouched), Joined, vec![own(Joined)]),
             (other(Untouched), Untouched, vec![own(Untouched)]),
-            (own(Joined), Joined, vec![own(Joined)]),
-            (own(Refused), Joined, vec![own(Refused)]),
+            (own(Refused), Joined, vec![own(Refused), own(Joined)]),
             (report("other", 2, Joined), Joined, vec![own(Joined)]),
         ] {
             let mut headers = HeaderMap::new();
             headers.insert(BRANCH_KEY, inner.to_wire().parse().unwrap());
-            add_report(&mut headers, own(state));
+            add_reports(&mut headers, own(Untouched), vec![own(state)]);
             let reports: Vec<_> = headers
                 .get_all(BRANCH_KEY)
                 .iter()

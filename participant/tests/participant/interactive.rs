@@ -3,7 +3,7 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use http::{Request, Response};
+use http::{Request, Response, StatusCode};
 use tonic::Status;
 use tower::{Layer, Service, ServiceExt as _, service_fn};
 use unanimo_client::{
@@ -163,6 +163,7 @@ async fn a_dropped_transaction_is_aborted_unless_it_was_committed() {
     let response = call(layer, &participant, "yes").await;
     let status = Status::from_header_map(response.headers()).unwrap();
     assert_eq!(status.code(), tonic::Code::FailedPrecondition);
+    assert_eq!(response.status(), StatusCode::CONFLICT);
     assert_eq!(world.recorder.count(Call::Prepare, transaction(2)), 1);
 }
 
@@ -346,6 +347,7 @@ async fn a_bad_context_is_refused_and_counted_without_effect() {
     for (count, (text, expected)) in cases.iter().enumerate() {
         let response = send(std::slice::from_ref(text)).await;
         assert_eq!(refused(&response), Some(*expected), "{text}");
+        assert!(response.status().is_client_error(), "{text}: {response:?}");
         assert_eq!(participant.statistics().bad_contexts, count as u64 + 1);
     }
     let twice = [context.to_wire(), context.to_wire()];
@@ -399,6 +401,8 @@ async fn after_the_deadline_no_call_is_sent() {
     tokio::time::advance(TIMEOUT).await;
     let response = call(tx.layer(), &participant, "yes").await;
     assert_eq!(refused(&response), Some(ErrorReason::BadContext));
+    assert_eq!(response.status(), StatusCode::BAD_REQUEST);
+    assert_eq!(tx.doom(), Some(Doom::DeadlinePassed));
     // The client refuses the call before it reaches the service.
     assert_eq!(participant.statistics().bad_contexts, 0);
     assert_eq!(world.recorder.calls(), []);
@@ -429,4 +433,90 @@ async fn a_join_after_the_reply_is_refused() {
     assert!(late.join(Bytes::from("yes")).await.is_err());
     assert_eq!(world.recorder.calls(), []);
     assert_eq!(tx.doom(), None);
+}
+
+#[tokio::test]
+async fn a_refused_grpc_call_gets_a_grpc_error() {
+    let world = World::new();
+    let (participant, _) = world.start().await;
+    let request = Request::builder()
+        .header("content-type", "application/grpc+proto")
+        .header(CONTEXT_KEY, "nonsense");
+    let response = service(&participant).oneshot(request.body("yes").unwrap());
+    let response = response.await.unwrap();
+    assert_eq!(response.status(), StatusCode::OK);
+    assert_eq!(refused(&response), Some(ErrorReason::BadContext));
+}
+
+#[tokio::test]
+async fn after_the_deadline_no_commit_is_sent() {
+    let world = World::new();
+    let (participant, _) = world.start().await;
+    let tx = begin(&world).await;
+    call(tx.layer(), &participant, "yes").await;
+    tokio::time::pause();
+    tokio::time::advance(TIMEOUT).await;
+    tokio::time::resume();
+    let error = tx.commit(TIMEOUT).await.unwrap_err();
+    assert!(
+        matches!(&error, CommitError::Doomed { doom, .. } if *doom == Doom::DeadlinePassed),
+        "{error}"
+    );
+    assert_eq!(world.coordinator.commits(), []);
+}
+
+#[tokio::test]
+async fn an_error_status_dooms_the_transaction_unless_the_call_joined_nothing() {
+    let world = World::new();
+    let (participant, _) = world.start().await;
+    let http: fn() -> Response<String> = || Response::builder().status(500).body(String::new()).unwrap();
+    let grpc: fn() -> Response<String> = || Status::internal("the second step failed").into_http();
+    for error in [http, grpc] {
+        let tx = begin(&world).await;
+        let failing =
+            service_fn(move |request| async move { join_operations(request).await.map(|_| error()) });
+        let channel = tx.channel(JoinLayer::new(&participant).layer(failing));
+        channel.clone().oneshot(Request::new("")).await.unwrap();
+        assert_eq!(tx.doom(), None);
+        channel.oneshot(Request::new("yes")).await.unwrap();
+        assert!(matches!(tx.doom(), Some(Doom::Failed { .. })), "{:?}", tx.doom());
+    }
+}
+
+#[tokio::test]
+async fn a_service_that_gets_a_copy_of_the_headers_does_not_join() {
+    let (world, other_world) = (World::new(), World::new());
+    let ((participant, _), (other, _)) = (world.start().await, other_world.start().await);
+    let tx = begin(&world).await;
+    let forwarding = service_fn(move |request: Request<&'static str>| {
+        let mut copy = Request::new("yes");
+        *copy.headers_mut() = request.headers().clone();
+        let forwarded = JoinLayer::new(&other)
+            .layer(service_fn(join_operations))
+            .call(copy);
+        async {
+            let body = forwarded.await?.into_body();
+            join_operations(request).await?;
+            Ok::<_, Infallible>(Response::new(body))
+        }
+    });
+    let channel = tx.channel(JoinLayer::new(&participant).layer(forwarding));
+    let response = channel.oneshot(Request::new("yes")).await.unwrap();
+    assert_eq!(response.body(), "no transaction");
+    assert_eq!(world.recorder.holds(), [tx.transaction()]);
+    assert_eq!(other_world.recorder.calls(), []);
+}
+
+#[tokio::test]
+async fn the_innermost_layer_selects_the_participant() {
+    let (world, inner_world) = (World::new(), World::new());
+    let mut options = inner_world.options();
+    options.name = "seats".parse().unwrap();
+    let ((outer, _), (inner, _)) = (world.start().await, inner_world.start_with(options).await);
+    let tx = begin(&world).await;
+    let nested = JoinLayer::new(&outer).layer(service(&inner));
+    tx.channel(nested).oneshot(Request::new("yes")).await.unwrap();
+    assert_eq!(tx.participants(), ["seats".parse().unwrap()].into());
+    assert_eq!(inner_world.recorder.holds(), [tx.transaction()]);
+    assert_eq!(world.recorder.calls(), []);
 }
