@@ -11,6 +11,7 @@ use unanimo_proto::exchange::yield_to_ready_tasks;
 use crate::DiskExecutor;
 use crate::blocking::run_blocking;
 use crate::branch::{Branches, Dependencies, FinishedBranches};
+use crate::journal::Journal;
 use crate::lifecycle::{Lifecycle, spawn_supervised};
 use crate::resource_manager::{EndedTransactions, ResourceCalls};
 use crate::statistics::Counters;
@@ -27,32 +28,37 @@ const CHECK_THROTTLE_FACTOR: u32 = 20;
 const MIN_CHECK_DELAY: Duration = Duration::from_millis(10);
 
 /// Spawns the tasks that serve the branches until the participant stops.
-pub(crate) fn spawn_tasks(
-    branches: &Arc<Branches>,
-    dependencies: &Dependencies,
-    disk_executor: DiskExecutor,
-) {
+pub(crate) fn spawn_tasks(branches: &Arc<Branches>, dependencies: &Dependencies) {
     let Dependencies {
-        store,
+        journal,
         calls,
         ended,
         lifecycle,
         ..
     } = dependencies;
-    let finished = Arc::new(FinishedBranches::new(branches, dependencies, disk_executor));
+    let finished = Arc::new(FinishedBranches::new(branches, dependencies));
     spawn_supervised(
         lifecycle,
-        confirm_recorded(branches.clone(), store.clone(), lifecycle.clone()),
+        confirm_recorded(branches.clone(), journal.clone(), lifecycle.clone()),
     );
     spawn_supervised(lifecycle, cancel_on_stop(branches.clone(), lifecycle.clone()));
     spawn_supervised(lifecycle, expire_waiters(branches.clone(), lifecycle.clone()));
-    spawn_supervised(lifecycle, flush_prepared(store.clone(), lifecycle.clone()));
     spawn_supervised(lifecycle, finished.clone().flush_finished());
     spawn_supervised(
         lifecycle,
         forget_ended(calls.clone(), ended.clone(), lifecycle.clone()),
     );
     spawn_supervised(lifecycle, finished.forget_closed());
+}
+
+/// Spawns the tasks that serve the files of a data folder.
+pub(crate) fn spawn_folder_tasks(
+    store: &Arc<Store>,
+    dependencies: &Dependencies,
+    disk_executor: DiskExecutor,
+) {
+    let lifecycle = &dependencies.lifecycle;
+    spawn_supervised(lifecycle, flush_prepared(store.clone(), lifecycle.clone()));
     let checking = check_unread(
         Arc::clone(store),
         Arc::clone(&dependencies.counters),
@@ -65,13 +71,13 @@ pub(crate) fn spawn_tasks(
 
 /// Steps branches whose record is durable, in one batch per fsync, so that their answers share a message. This is a separate task, so that
 /// the journal's writer never waits for a branch.
-async fn confirm_recorded(branches: Arc<Branches>, store: Arc<Store>, lifecycle: Arc<Lifecycle>) {
+async fn confirm_recorded(branches: Arc<Branches>, journal: Arc<dyn Journal>, lifecycle: Arc<Lifecycle>) {
     let mut stopped = pin!(lifecycle.stopped());
     loop {
         // Both are cancel-safe.
         tokio::select! {
             biased;
-            () = store.recorded() => {}
+            () = journal.recorded() => {}
             _ = &mut stopped => return,
         }
         branches.confirm_recorded();

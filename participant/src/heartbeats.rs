@@ -8,8 +8,9 @@ use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, timeout};
 
 use crate::branch::{Branches, Dependencies};
+use crate::journal::SharedJournalClient;
 use crate::lifecycle::Lifecycle;
-use crate::resource_manager::{CallSupervisor, SharedJournalClient};
+use crate::resource_manager::CallSupervisor;
 use crate::shared_journal::{HEARTBEAT_INTERVAL, SharedState};
 use crate::{ParticipantOptions, ResourceError};
 
@@ -44,12 +45,14 @@ enum HeartbeatStatus {
 }
 
 impl Heartbeats {
-    /// None for a participant with a data folder.
-    pub(crate) fn new(branches: &Arc<Branches>, dependencies: &Dependencies) -> Option<Self> {
-        let shared = dependencies.calls.shared().cloned()?;
+    pub(crate) fn new(
+        branches: &Arc<Branches>,
+        shared: &Arc<SharedJournalClient>,
+        dependencies: &Dependencies,
+    ) -> Self {
         dependencies.lifecycle.set_ready(false);
-        Some(Self {
-            shared,
+        Self {
+            shared: Arc::clone(shared),
             options: Arc::clone(&dependencies.options),
             supervisor: Arc::clone(&dependencies.supervisor),
             branches: Arc::clone(branches),
@@ -59,7 +62,17 @@ impl Heartbeats {
             requested: Notify::new(),
             succeeded: Notify::new(),
             address_registered: Notify::new(),
-        })
+        }
+    }
+
+    /// Sends the first heartbeat, which is all that recovery needs: the database keeps the holds, and other running processes may serve
+    /// the promises. None if the participant stops.
+    pub(crate) async fn enter(&self) -> Option<()> {
+        let heartbeat = || self.shared.journal.heartbeat(&self.options.address);
+        let state = self.supervisor.retry_until_done("heartbeat", heartbeat).await?;
+        self.shared.update_progress(&state);
+        self.branches.raise_watermark(state.closed);
+        Some(())
     }
 
     /// Runs until the process has left or stopped. Continues during a shutdown, because the other processes would fence its last calls.

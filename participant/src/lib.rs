@@ -122,6 +122,7 @@ mod coordinator_client;
 pub mod database;
 mod error;
 mod heartbeats;
+mod journal;
 mod lifecycle;
 mod metrics;
 mod observer;

@@ -22,9 +22,9 @@ pub struct ParticipantOptions {
     pub address: String,
     /// Every coordinator node as `host:port`. One reachable node is enough.
     pub coordinators: Vec<String>,
-    /// The data folder, exclusive to this participant. Has `journal/` and `branches/`; created if missing. Empty for a participant
+    /// The data folder, exclusive to this participant. Has `journal/` and `branches/`; created if missing. None for a participant
     /// [without one](Self::without_folder).
-    pub data: PathBuf,
+    pub data: Option<PathBuf>,
     /// Maximum branches in flight. Each has its redo in memory, and locks in the resource manager. Above this limit new transactions are
     /// refused with a retry hint; known ones continue. Default 4096, the capacity of one connection; with redos of 64 KiB that is 256 MiB.
     pub in_flight: usize,
@@ -96,11 +96,25 @@ impl ParticipantOptions {
         data: impl Into<PathBuf>,
     ) -> Self {
         Self {
+            data: Some(data.into()),
+            ..Self::without_folder(cluster, name, address, coordinators)
+        }
+    }
+
+    /// Options for a participant that keeps its journal in the database of its resource manager, and nothing on its own disk.
+    /// Several identical processes may serve it concurrently, each at its own address, which has to name its host.
+    pub fn without_folder(
+        cluster: ClusterId,
+        name: ParticipantId,
+        address: impl Into<String>,
+        coordinators: impl IntoIterator<Item = impl Into<String>>,
+    ) -> Self {
+        Self {
             cluster,
             name,
             address: address.into(),
             coordinators: coordinators.into_iter().map(Into::into).collect(),
-            data: data.into(),
+            data: None,
             in_flight: 4096,
             request: Limits::default(),
             redo_bytes: 64 * 1024,
@@ -123,17 +137,6 @@ impl ParticipantOptions {
         }
     }
 
-    /// Options for a participant that keeps its journal in the database of its resource manager, and nothing on its own disk.
-    /// Several identical processes may serve it concurrently, each at its own address, which has to name its host.
-    pub fn without_folder(
-        cluster: ClusterId,
-        name: ParticipantId,
-        address: impl Into<String>,
-        coordinators: impl IntoIterator<Item = impl Into<String>>,
-    ) -> Self {
-        Self::new(cluster, name, address, coordinators, PathBuf::new())
-    }
-
     /// Adds the certificate of this participant, for TLS with the coordinators:
     /// `options.with_credentials(Credentials::open("certificates/bank-north")?)`. Messages of coordinators are then accepted from
     /// certified nodes only. Without a certificate all connections are plain text. Needs the feature `tls`.
@@ -146,7 +149,7 @@ impl ParticipantOptions {
 
     /// Whether the participant has a data folder.
     pub fn has_folder(&self) -> bool {
-        !self.data.as_os_str().is_empty()
+        self.data.is_some()
     }
 }
 
@@ -168,7 +171,7 @@ impl From<ParticipantOptions> for StartOptions {
 }
 
 /// The dependencies of a participant. [`Participant::start`](crate::Participant::start) uses the real ones; a simulation or a
-/// test provides its own.
+/// test provides its own. A participant without a data folder uses neither `disk` nor `table` nor `writing`.
 pub struct Parts {
     /// The disk of the journal.
     pub disk: Arc<dyn Disk>,

@@ -7,6 +7,7 @@ mod recover;
 mod start;
 mod stop;
 
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 
 use tokio::sync::watch;
@@ -44,22 +45,14 @@ struct Inner {
     /// None without TLS.
     credentials: Option<Credentials>,
     generation: Generation,
-    registration_position: Position,
-    store: Arc<Store>,
+    backend: Backend,
     supervisor: Arc<CallSupervisor>,
     stuck: Arc<StuckBranches>,
     ended_transactions: Arc<EndedTransactions>,
     branches: Arc<Branches>,
-    /// None with a data folder.
-    shared_branches: Option<Arc<SharedBranches>>,
-    /// None with a data folder.
-    heartbeats: Option<Arc<Heartbeats>>,
-    /// None unless the participant has both a data folder and a database.
-    binding: Option<Arc<BindingGuard>>,
     router: Arc<MessageRouter>,
     set_aside: SetAsideBranches,
     commit_syncer: Arc<CommitSyncer>,
-    recovery: Arc<BranchRecovery>,
     in_doubt: Arc<BranchesInDoubt>,
     bad_context_log: FailureLog,
     lifecycle: Arc<Lifecycle>,
@@ -69,7 +62,6 @@ struct Inner {
     client: Client,
     /// Identity of the cluster that this participant belongs to.
     identity: IdentityHeader,
-    disk_executor: DiskExecutor,
     tasks: TaskTracker,
     /// Prepared branches of earlier generations. Taken by recovery.
     promises: Mutex<Option<Vec<RecoveredBranch>>>,
@@ -77,10 +69,32 @@ struct Inner {
     recovered: watch::Sender<bool>,
     /// The error of a failed recovery. Taken by the first caller that reports it.
     recovery_error: Mutex<Option<StartError>>,
-    /// Taken by the shutdown.
-    writers: Mutex<Option<RunningWriter>>,
+    /// True once the shutdown has begun.
+    is_ending: AtomicBool,
     /// True once the shutdown is complete.
     ended: watch::Sender<bool>,
+}
+
+/// The components that exist for only one kind of [journal](crate::journal).
+enum Backend {
+    Folder(FolderBackend),
+    Database(DatabaseBackend),
+}
+
+struct FolderBackend {
+    store: Arc<Store>,
+    /// Taken by the shutdown.
+    writer: Mutex<Option<RunningWriter>>,
+    disk_executor: DiskExecutor,
+    registration_position: Position,
+    recovery: Arc<BranchRecovery>,
+    /// None unless the resource manager has a database.
+    binding: Option<Arc<BindingGuard>>,
+}
+
+struct DatabaseBackend {
+    branches: Arc<SharedBranches>,
+    heartbeats: Arc<Heartbeats>,
 }
 
 impl Participant {

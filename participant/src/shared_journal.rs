@@ -8,6 +8,7 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use bytes::Bytes;
+pub use unanimo_core::participant::CLOSED;
 use unanimo_core::table::{ClusterIdentity, Witness};
 use unanimo_core::{Generation, RequestHash, TransactionId};
 
@@ -16,9 +17,6 @@ use crate::ResourceError;
 /// Why a call or a promise is refused before the cluster has confirmed the generation.
 pub const UNREGISTERED: &str = "the database server's data is not registered yet";
 
-/// Why a closed transaction is refused.
-pub const CLOSED: &str = "the transaction is closed: its outcome may be forgotten";
-
 /// Interval of a process's heartbeats in the shared journal, and of its search for promises to adopt.
 pub(crate) const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -26,7 +24,7 @@ pub(crate) const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 pub type JournalFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, ResourceError>> + Send + 'a>>;
 
 /// A shared journal. With it [`ResourceManager::vote`](crate::ResourceManager::vote) is not called: [`promise`](Self::promise) takes its
-/// place. `commit` and `abort` get an empty redo for a promise. An `abort` with a non-empty redo, or with `None`, is for work that was
+/// place. `commit` and `abort` get an empty redo for a promise. An `abort` with any other redo, or with `None`, is for work that was
 /// never promised, and must not roll back anything that a process has prepared. If any process has promised, committed or closed the
 /// transaction, `prepare` must answer [`ResourceError::elsewhere`] instead of a final No or ReadOnly.
 ///

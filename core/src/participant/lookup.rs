@@ -1,43 +1,110 @@
-//! Decides whether a process has to read the shared journal before it passes a message to its branch.
+//! Decides who answers a coordinator's message at a participant whose processes share a journal.
 //!
-//! A branch without a promise knows only the work of its own process, and that work may repeat a transaction that another process has
-//! promised or committed.
+//! A message may reach any process. If [the branch in its memory](super::CachedBranch) may be stale, the process reads the journal, and
+//! [`route`] names the source of the answer: the local branch, the journal itself, or the process that holds unpromised work. The driver
+//! does the reads and calls, and asks again until it has an answer.
 
-use crate::values::refusal::ABORTED;
-use crate::{Branch, BranchEffect, BranchInput, BranchPhase, Timestamp, Vote};
+use super::cached_branch::{Replacement, is_unresolved};
+use super::journaled_branch::JournaledBranch;
+use super::shared_vote::is_inherited;
+use crate::table::ClusterIdentity;
+use crate::{Branch, BranchInput, BranchPhase, Finish, SharedPromise};
 
-/// Whether the branch's answer to this input could contradict another process. If the result is false, the caller applies the input to the
-/// same state with the same `now`.
-pub fn may_contradict_peer(branch: &Branch, input: &BranchInput, now: Timestamp) -> bool {
-    if branch.promise_state().is_some() {
-        return false;
-    }
-    match input {
-        BranchInput::Prepare(_) => branch.is_finished() || declines(branch, input, now),
-        BranchInput::Commit { .. } => true,
-        // Another process may hold joined work. A first operation that is still running may not have the lock.
-        BranchInput::Abort => {
-            !branch.is_in_flight() || matches!(branch.phase(), BranchPhase::Joining { done: None, .. })
+/// What a process does with a message after one read of the journal.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Route {
+    /// The local branch answers.
+    Local,
+    /// The journal has no promise. The local branch answers, once an outdated promise is dropped.
+    DropPromise,
+    /// This branch answers regardless of the local one, whose outdated promise is dropped. The local branch cannot answer: another message
+    /// may evict it, or begin a new one, before this message reaches it.
+    Detached(Branch),
+    /// This committed branch replaces the local one, and refuses the message as a violation (R9).
+    Refuse(Branch),
+    /// The journal has this commit. A sync precedes the acknowledgement, because the committing process may have died before its own.
+    SyncCommit,
+    /// The process takes over the promise, and continues with [`after_adoption`].
+    Adopt(SharedPromise),
+    /// The process at this address holds unpromised work, and gets the message. Its vote is relayed. After its acknowledgement the local
+    /// branch needs the Abort, too, to refuse a late Prepare (R4). Without an answer the journal is read again.
+    Forward(String),
+    /// No process can answer yet.
+    ReadAgain,
+}
+
+/// Routes `input` for the `local` branch, given the state that the journal has.
+pub fn route(found: JournaledBranch, input: &BranchInput, local: &Branch) -> Route {
+    let transaction = local.transaction();
+    let is_commit = matches!(input, BranchInput::Commit { .. });
+    match found {
+        JournaledBranch::Unreadable => Route::ReadAgain,
+        JournaledBranch::Held { by } => route_to_holder(by, input, local),
+        JournaledBranch::Committed { request_hash } => {
+            let committed = Branch::finished(transaction, Finish::Committed { request_hash });
+            match input {
+                BranchInput::Prepare(_) => Route::Detached(committed),
+                // The local branch cannot acknowledge, because this process may be running the operation again.
+                BranchInput::Commit { request_hash: asked } if *asked == request_hash => Route::SyncCommit,
+                _ => Route::Refuse(committed),
+            }
         }
-        BranchInput::Join(_)
-        | BranchInput::DeadlinePassed
-        | BranchInput::Superseded
-        | BranchInput::Resolved(_)
-        | BranchInput::Recorded
-        | BranchInput::Answered { .. }
-        | BranchInput::Applied
-        | BranchInput::TimerFired => false,
+        JournaledBranch::Promised(promise) => Route::Adopt(promise),
+        // The coordinator commits only after a Yes, so the promise is lost. The resource manager reports the loss, and an operator has to
+        // intervene.
+        JournaledBranch::Unprepared(promise) if is_commit => Route::Adopt(promise),
+        // The transaction was committed and forgotten (R7). Repeated work here would refuse the Commit as a violation.
+        JournaledBranch::Closed if is_commit => Route::Detached(Branch::unknown(transaction)),
+        JournaledBranch::Nothing | JournaledBranch::Unprepared(_) | JournaledBranch::Closed => {
+            Route::DropPromise
+        }
     }
 }
 
-/// Whether the branch would vote No or ReadOnly without a decision or a call to the resource manager. This function dry-runs the state
-/// machine, so that these cases are not listed a second time.
-fn declines(branch: &Branch, prepare: &BranchInput, now: Timestamp) -> bool {
-    let (_, effects) = branch.clone().step(prepare.clone(), now);
-    effects.iter().any(|effect| match effect {
-        BranchEffect::Vote(vote) | BranchEffect::Answer(vote) => {
-            !matches!(vote, Vote::No { reason } if reason == ABORTED)
-        }
-        _ => false,
-    })
+/// A process has unpromised work. `holder` is None if that process is this one, or dead.
+fn route_to_holder(holder: Option<String>, input: &BranchInput, local: &Branch) -> Route {
+    let answers_from_own_work = match input {
+        BranchInput::Prepare(_) => is_unresolved(local.phase()),
+        // Work in any other phase ends soon, and its lock may hide a lost promise.
+        _ => matches!(local.phase(), BranchPhase::Joined { .. }),
+    };
+    match holder {
+        _ if answers_from_own_work => Route::Local,
+        Some(address) => Route::Forward(address),
+        None if local.is_in_flight() && matches!(input, BranchInput::Abort) => Route::Local,
+        // A dead holder keeps its lock until the database ends its session.
+        None => Route::ReadAgain,
+    }
+}
+
+/// Whether the local branch has joined work that can never be promised. It is rolled back before the message is routed, because its row
+/// locks could block the decision for another process's reservation.
+pub fn is_superseded(local: &Branch, found: &JournaledBranch) -> bool {
+    found.precludes_promise() && local.join_deadline().is_some()
+}
+
+/// What a process does after it has tried to take over a promise for a message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Adoption {
+    /// The local branch answers.
+    Local,
+    /// The journal is read again: the branch can take over the promise once this process's call of the resource manager has returned.
+    BackOff,
+    /// The promise is [inherited](is_inherited), so the vote waits until no other process is applying the lost cluster's decision.
+    AskPeers,
+}
+
+/// Continues [`Route::Adopt`]. The promise was made to the cluster `promised_to`, and the participant belongs to `current`.
+pub fn after_adoption(
+    replacement: Replacement,
+    input: &BranchInput,
+    promised_to: Option<ClusterIdentity>,
+    current: Option<ClusterIdentity>,
+) -> Adoption {
+    let is_vote = matches!(input, BranchInput::Prepare(_));
+    match replacement {
+        Replacement::Unresolved => Adoption::BackOff,
+        Replacement::Allowed if is_vote && is_inherited(promised_to, current) => Adoption::AskPeers,
+        Replacement::Allowed | Replacement::Stale => Adoption::Local,
+    }
 }

@@ -6,6 +6,8 @@ pub(crate) const TOO_LATE: &str = "the deadline passed before the participant co
 pub(crate) const EXPIRED: &str =
     "the deadline passed before the commit was requested, or the participant shut down";
 pub(crate) const SUPERSEDED: &str = "this participant has already promised or finished the transaction";
+/// Why a shared journal refuses to promise a closed transaction.
+pub const CLOSED: &str = "the transaction is closed: its outcome may be forgotten";
 /// Part of the protocol: a cluster that replaces a lost one recognises this text.
 pub(crate) const OTHER_REQUEST: &str = "the transaction id belongs to another request";
 

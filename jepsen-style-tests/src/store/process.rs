@@ -155,7 +155,7 @@ pub async fn run(config: StoreConfig) -> Result<(), StoreError> {
     options.in_flight = IN_FLIGHT;
     if config.without_folder {
         // Has the effect of `ParticipantOptions::without_folder`.
-        options.data = PathBuf::new();
+        options.data = None;
     }
     if url.starts_with("postgres") {
         let cells = PostgresCells::connect(&url, &options).await?;

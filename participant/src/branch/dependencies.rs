@@ -3,27 +3,25 @@
 use std::sync::Arc;
 
 use tokio_util::task::TaskTracker;
-use unanimo_core::table::Witness;
+use unanimo_core::Generation;
 use unanimo_proto::transport::Clock;
 
 use super::in_doubt::BranchesInDoubt;
 use crate::ParticipantOptions;
+use crate::journal::Journal;
 use crate::lifecycle::Lifecycle;
 use crate::resource_manager::{
-    BindingGuard, CallSupervisor, EndedTransactions, HoldRestorer, PendingSync, ResourceCalls, StuckBranches,
+    CallSupervisor, EndedTransactions, HoldRestorer, PendingSync, ResourceCalls, StuckBranches,
 };
 use crate::statistics::Counters;
-use crate::storage::Store;
 
 pub(crate) struct Dependencies {
     pub(crate) options: Arc<ParticipantOptions>,
-    /// The generation of this start, and the journal's end position before this start.
-    pub(crate) start: Witness,
-    pub(crate) store: Arc<Store>,
+    /// The generation of this process. A shared journal has its own.
+    pub(crate) generation: Generation,
+    pub(crate) journal: Arc<dyn Journal>,
     pub(crate) calls: Arc<ResourceCalls>,
     pub(crate) supervisor: Arc<CallSupervisor>,
-    /// None unless the participant has both a data folder and a database.
-    pub(crate) binding: Option<Arc<BindingGuard>>,
     pub(crate) restorer: Arc<HoldRestorer>,
     pub(crate) stuck: Arc<StuckBranches>,
     pub(crate) ended: Arc<EndedTransactions>,

@@ -13,6 +13,7 @@ use unanimo_core::{Branch, BranchInput, BranchPhase, JoinAnswer, Record, Timesta
 use unanimo_proto::{Inquiry, PrepareVote};
 
 use crate::error::Refusal;
+use crate::journal::{Holds, PendingDecision};
 use crate::{Bytes, StopReason, StuckCall};
 
 /// A call of the resource manager. It returns the branch's next input, or none if the participant stops, a commit awaits its sync, or an
@@ -54,14 +55,6 @@ pub(crate) struct Acknowledgement {
 pub(crate) struct CallTask {
     pub(super) task: JoinHandle<()>,
     pub(super) begun: Instant,
-}
-
-/// A decision that the resource manager has not applied.
-pub(super) struct PendingDecision {
-    pub(super) call: StuckCall,
-    pub(super) redo: Bytes,
-    /// The record to write once the decision is applied.
-    pub(super) end: Record,
 }
 
 impl Entry {
@@ -109,13 +102,21 @@ impl Entry {
         self.branch.in_doubt().map(|promise| promise.prepared_at)
     }
 
+    /// What the branch holds under this redo.
+    pub(super) fn holds(&self, redo: Bytes) -> Holds {
+        match self.promised_at {
+            Some(_) => Holds::Promise(redo),
+            None => Holds::Work(redo),
+        }
+    }
+
     /// The pending decision, if there is one.
     pub(super) fn pending_decision(&self) -> Option<PendingDecision> {
         let transaction = self.branch.transaction();
         match self.branch.phase() {
             BranchPhase::Committing(prepared) => Some(PendingDecision {
                 call: StuckCall::Commit,
-                redo: prepared.redo.clone(),
+                holds: self.holds(prepared.redo.clone()),
                 end: Record::Committed {
                     transaction,
                     request_hash: prepared.request_hash,
@@ -123,7 +124,7 @@ impl Entry {
             }),
             BranchPhase::Aborting { redo, reason } => Some(PendingDecision {
                 call: StuckCall::Abort,
-                redo: redo.clone(),
+                holds: self.holds(redo.clone()),
                 end: Record::Aborted {
                     transaction,
                     reason: reason.clone(),

@@ -6,7 +6,6 @@ mod describe;
 mod entry;
 mod finished_branches;
 mod in_doubt;
-mod positions;
 mod recovery;
 mod registry;
 mod router;

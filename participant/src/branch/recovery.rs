@@ -1,4 +1,4 @@
-//! Recovery of prepared branches from earlier generations (R3).
+//! Recovery of prepared branches from the data folder (R3).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,10 +12,10 @@ use unanimo_core::{BranchInput, TransactionId};
 use super::dependencies::Dependencies;
 use super::entry::{Entry, Requester};
 use super::registry::Branches;
+use crate::StartError;
 use crate::lifecycle::{Lifecycle, spawn_supervised, spawn_tracked};
 use crate::resource_manager::{BindingGuard, HoldRestorer, ResourceCalls};
 use crate::storage::Store;
-use crate::{ParticipantOptions, StartError};
 
 /// Maximum time for which new transactions wait for the aborts of branches that have no Prepared record.
 const ABORT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -26,22 +26,25 @@ pub(crate) struct BranchRecovery {
     binding: Option<Arc<BindingGuard>>,
     restorer: Arc<HoldRestorer>,
     store: Arc<Store>,
-    options: Arc<ParticipantOptions>,
     start: Witness,
     lifecycle: Arc<Lifecycle>,
     tasks: TaskTracker,
 }
 
 impl BranchRecovery {
-    pub(crate) fn new(branches: &Arc<Branches>, dependencies: &Dependencies) -> Self {
+    pub(crate) fn new(
+        branches: &Arc<Branches>,
+        dependencies: &Dependencies,
+        store: &Arc<Store>,
+        binding: Option<Arc<BindingGuard>>,
+    ) -> Self {
         Self {
             branches: Arc::clone(branches),
             calls: Arc::clone(&dependencies.calls),
-            binding: dependencies.binding.clone(),
+            binding,
             restorer: Arc::clone(&dependencies.restorer),
-            store: Arc::clone(&dependencies.store),
-            options: Arc::clone(&dependencies.options),
-            start: dependencies.start,
+            store: Arc::clone(store),
+            start: dependencies.journal.start(),
             lifecycle: Arc::clone(&dependencies.lifecycle),
             tasks: dependencies.tasks.clone(),
         }
@@ -53,13 +56,6 @@ impl BranchRecovery {
         &self,
         promises: Vec<RecoveredBranch>,
     ) -> Option<Result<Vec<TransactionId>, StartError>> {
-        if let Some(shared) = self.calls.shared() {
-            // Nothing needs restoring: the database keeps the holds, and other running processes may serve the promises.
-            let state = self.calls.heartbeat(shared, &self.options.address).await?;
-            shared.update_progress(&state);
-            self.branches.raise_watermark(state.closed);
-            return Some(Ok(Vec::new()));
-        }
         if let Some(binding) = &self.binding {
             binding.check().await?;
         }

@@ -12,7 +12,6 @@ use std::collections::btree_map;
 use std::ops::ControlFlow;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use bytes::Bytes;
 use futures::FutureExt as _;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
@@ -31,13 +30,12 @@ use self::shards::Shards;
 use self::watermark::SharedWatermark;
 use super::dependencies::Dependencies;
 use super::entry::{Acknowledgement, Entry, Requester, ResourceCall};
-use super::positions::JournalPositions;
 use crate::StopReason;
 use crate::error::Refusal;
+use crate::journal::Journal;
 use crate::lifecycle::{Lifecycle, spawn_supervised};
 use crate::resource_manager::StuckBranches;
 use crate::statistics::Counters;
-use crate::storage::Store;
 
 /// The registry of the branches in memory. A shard's lock serializes the inputs of its branches, and the effects of each input run in order
 /// under that lock. No effect blocks: forced writes are only queued, calls of the resource manager start after the lock is released, and
@@ -53,8 +51,7 @@ pub(crate) struct Branches {
     admission: AdmissionControl,
     effects: EffectRunner,
     dispatcher: Dispatcher,
-    store: Arc<Store>,
-    positions: JournalPositions,
+    journal: Arc<dyn Journal>,
     /// Serializes the calls of `confirm_recorded`.
     confirming: Mutex<()>,
     /// Notified when a caller may have begun to wait for a branch.
@@ -68,7 +65,7 @@ impl Branches {
     pub(crate) fn new(dependencies: &Dependencies) -> Self {
         let Dependencies {
             options,
-            store,
+            journal,
             lifecycle,
             counters,
             clock,
@@ -80,7 +77,7 @@ impl Branches {
             stuck: Arc::clone(&dependencies.stuck),
             read_only: Mutex::new(ReadOnlyBranches::new(options.read_only_remembered)),
             watermark: SharedWatermark::new(
-                store.closed_below(),
+                journal.closed_below(),
                 options.name.clone(),
                 Arc::clone(clock),
                 Arc::clone(counters),
@@ -88,8 +85,7 @@ impl Branches {
             admission: AdmissionControl::new(dependencies),
             effects: EffectRunner::new(dependencies),
             dispatcher: Dispatcher::new(dependencies),
-            store: Arc::clone(store),
-            positions: JournalPositions::new(dependencies),
+            journal: Arc::clone(journal),
             confirming: Mutex::default(),
             waiter_added: Notify::new(),
             lifecycle: Arc::clone(lifecycle),
@@ -179,7 +175,7 @@ impl Branches {
             btree_map::Entry::Occupied(known) => return Ok(known.into_mut()),
             btree_map::Entry::Vacant(vacant) => vacant,
         };
-        let entry = match self.store.branch(*vacant.key()) {
+        let entry = match self.journal.finished_branch(*vacant.key()) {
             Ok(Some(branch)) => Entry::new(branch, true),
             Ok(None) => Entry::new(Branch::unknown(*vacant.key()), false),
             Err(reason) => {
@@ -209,7 +205,7 @@ impl Branches {
     ) {
         let transaction = entry.branch.transaction();
         if matches!(entry.branch.phase(), BranchPhase::Unknown) {
-            let durable = || self.positions.closed_below();
+            let durable = || self.journal.closed_below();
             match self.watermark.admit(transaction, &input, now, durable) {
                 Admission::Step => {}
                 Admission::Acknowledge => {
@@ -260,9 +256,12 @@ impl Branches {
         self.step(transaction, BranchInput::Applied, Requester::Internal);
     }
 
-    /// Repeats the commit of a branch in a shared journal. Such a branch always has an empty redo.
+    /// Repeats the commit of a branch, which a new generation of a shared journal may lack.
     pub(super) fn repeat_commit(self: &Arc<Self>, transaction: TransactionId) {
-        self.call(transaction, self.effects.commit_call(transaction, Bytes::new()));
+        if let Some(decision) = self.inspect(transaction, |entry| entry?.pending_decision()) {
+            let redo = decision.holds.into_redo();
+            self.call(transaction, self.effects.commit_call(transaction, redo));
+        }
     }
 
     fn finish_call(self: &Arc<Self>, transaction: TransactionId, input: Option<BranchInput>) {
@@ -275,7 +274,7 @@ impl Branches {
     /// the branches that it took.
     pub(crate) fn confirm_recorded(self: &Arc<Self>) {
         let _guard = self.confirming.lock().unwrap_or_else(PoisonError::into_inner);
-        for transaction in self.store.take_recorded() {
+        for transaction in self.journal.take_recorded() {
             self.step(transaction, BranchInput::Recorded, Requester::Internal);
         }
     }

@@ -10,11 +10,11 @@ use super::dependencies::Dependencies;
 use super::describe::describe;
 use super::entry::{Acknowledgement, Requester};
 use super::in_doubt::BranchesInDoubt;
-use super::positions::JournalPositions;
 use super::registry::Branches;
 use super::settle::SetAsideBranches;
 use super::shared::SharedBranches;
 use crate::error::Refusal;
+use crate::journal::Journal;
 use crate::resource_manager::{ResourceCalls, StuckBranches, StuckCall};
 
 pub(crate) struct MessageRouter {
@@ -24,7 +24,7 @@ pub(crate) struct MessageRouter {
     in_doubt: Arc<BranchesInDoubt>,
     calls: Arc<ResourceCalls>,
     stuck: Arc<StuckBranches>,
-    positions: JournalPositions,
+    journal: Arc<dyn Journal>,
 }
 
 impl MessageRouter {
@@ -41,7 +41,7 @@ impl MessageRouter {
             in_doubt: Arc::clone(&dependencies.in_doubt),
             calls: Arc::clone(&dependencies.calls),
             stuck: Arc::clone(&dependencies.stuck),
-            positions: JournalPositions::new(dependencies),
+            journal: Arc::clone(&dependencies.journal),
         }
     }
 
@@ -83,7 +83,7 @@ impl MessageRouter {
     /// The witness (generation and journal position) to send with the acknowledgement of a commit. The cluster may forget the decision
     /// after the acknowledgement, so it needs the position to detect an older copy of the journal (R7, R11).
     pub(crate) fn commit_witness(&self, acknowledgement: Acknowledgement) -> Result<Witness, Refusal> {
-        let current = self.positions.commit_witness();
+        let current = self.journal.commit_witness();
         current
             .map(|current| acknowledgement.synced_at.unwrap_or(current))
             .ok_or(Refusal::Unconfirmed)

@@ -4,18 +4,17 @@ use std::sync::Arc;
 
 use tokio::sync::oneshot;
 use tokio_util::task::TaskTracker;
-use unanimo_core::{Generation, ParticipantId, Record, TransactionId};
+use unanimo_core::{Generation, ParticipantId, TransactionId};
 
 use super::dependencies::Dependencies;
-use super::entry::PendingDecision;
 use super::registry::Branches;
 use crate::StopReason;
 use crate::error::Refusal;
+use crate::journal::{Journal, PendingDecision};
 use crate::lifecycle::{Lifecycle, spawn_tracked};
 use crate::resource_manager::{
     HoldRestorer, NotSetAside, Release, ResourceCalls, SettleError, Settlement, StuckBranches, StuckCall,
 };
-use crate::storage::Store;
 
 #[derive(Clone)]
 pub(crate) struct SetAsideBranches {
@@ -23,7 +22,7 @@ pub(crate) struct SetAsideBranches {
     calls: Arc<ResourceCalls>,
     restorer: Arc<HoldRestorer>,
     stuck: Arc<StuckBranches>,
-    store: Arc<Store>,
+    journal: Arc<dyn Journal>,
     participant: ParticipantId,
     generation: Generation,
     lifecycle: Arc<Lifecycle>,
@@ -37,9 +36,9 @@ impl SetAsideBranches {
             calls: Arc::clone(&dependencies.calls),
             restorer: Arc::clone(&dependencies.restorer),
             stuck: Arc::clone(&dependencies.stuck),
-            store: Arc::clone(&dependencies.store),
+            journal: Arc::clone(&dependencies.journal),
             participant: dependencies.options.name.clone(),
-            generation: dependencies.start.generation,
+            generation: dependencies.generation,
             lifecycle: Arc::clone(&dependencies.lifecycle),
             tasks: dependencies.tasks.clone(),
         }
@@ -110,7 +109,9 @@ impl SetAsideBranches {
             let Some(decision) = self.pending_decision(transaction) else {
                 continue;
             };
-            let tried = self.calls.try_once(transaction, decision.call, decision.redo);
+            let tried = self
+                .calls
+                .try_once(transaction, decision.call, decision.holds.into_redo());
             match tried.await {
                 Some(true) => self.branches.finish_decision(transaction, None),
                 Some(false) => {}
@@ -126,32 +127,8 @@ impl SetAsideBranches {
         settlement: Settlement,
     ) -> Option<Result<(), StopReason>> {
         let decision = self.pending_decision(transaction);
-        // With a shared journal, calls `settle` only for a promise, which an empty redo identifies. For the abort of unpromised work, the
-        // call could end another process's promise.
-        if self.calls.shared().is_none() || decision.as_ref().is_some_and(|decision| decision.redo.is_empty())
-        {
-            // Precedes the record, because the next start fails if the resource manager still lists a committed transaction as prepared.
-            self.calls.settle(transaction, settlement).await?;
-        }
-        let mut synced_at = None;
-        // Syncs even an Aborted record, which usually needs no sync (R4). Otherwise an operator would have to settle the branch again after
-        // a crash.
-        if let Some(decision) = decision {
-            if let (Some(shared), Record::Committed { request_hash, .. }) =
-                (self.calls.shared(), &decision.end)
-            {
-                synced_at = Some(
-                    self.calls
-                        .share_settled(shared, transaction, *request_hash)
-                        .await?,
-                );
-            }
-            if let Err(reason) = self.store.record_end(&decision.end).await {
-                return Some(Err(reason));
-            }
-        }
-        self.branches.finish_decision(transaction, synced_at);
-        Some(Ok(()))
+        let settled = self.journal.settle(transaction, settlement, decision).await?;
+        Some(settled.map(|synced_at| self.branches.finish_decision(transaction, synced_at)))
     }
 
     fn pending_decision(&self, transaction: TransactionId) -> Option<PendingDecision> {

@@ -7,25 +7,25 @@ use std::sync::Arc;
 
 use tokio::time::{Instant, timeout_at};
 use tokio_util::task::TaskTracker;
+use unanimo_core::participant::{JournaledBranch, Replacement};
 use unanimo_core::{Branch, BranchInput, ParticipantId, TransactionId, Vote};
 use unanimo_trace::Span;
 
-use self::local_branches::{LocalBranches, Replacement};
+use self::local_branches::LocalBranches;
 use self::lookups::{AnswerSource, Lookups};
 use super::dependencies::Dependencies;
 use super::entry::{Acknowledgement, Entry, Requester};
 use super::registry::Branches;
 use crate::error::Refusal;
+use crate::journal::{DatabaseJournal, SharedJournalClient};
 use crate::lifecycle::{Lifecycle, spawn_tracked};
-use crate::resource_manager::{
-    CallSupervisor, JournaledBranch, Release, ResourceCalls, SharedJournalClient, StuckBranches, StuckCall,
-};
+use crate::resource_manager::{CallSupervisor, Release, StuckBranches, StuckCall};
 
 /// The branches of a participant whose processes share a journal.
 pub(crate) struct SharedBranches {
     branches: Arc<Branches>,
     shared: Arc<SharedJournalClient>,
-    calls: Arc<ResourceCalls>,
+    journal: Arc<DatabaseJournal>,
     supervisor: Arc<CallSupervisor>,
     stuck: Arc<StuckBranches>,
     participant: ParticipantId,
@@ -36,22 +36,25 @@ pub(crate) struct SharedBranches {
 }
 
 impl SharedBranches {
-    /// None for a participant with a data folder.
-    pub(crate) fn new(branches: &Arc<Branches>, dependencies: &Dependencies) -> Option<Self> {
-        let shared = dependencies.calls.shared()?;
+    pub(crate) fn new(
+        branches: &Arc<Branches>,
+        journal: &Arc<DatabaseJournal>,
+        dependencies: &Dependencies,
+    ) -> Self {
+        let shared = journal.client();
         let local = LocalBranches::new(branches, shared);
-        Some(Self {
+        Self {
             shared: Arc::clone(shared),
             branches: Arc::clone(branches),
-            calls: Arc::clone(&dependencies.calls),
+            journal: Arc::clone(journal),
             supervisor: Arc::clone(&dependencies.supervisor),
             stuck: Arc::clone(&dependencies.stuck),
             participant: dependencies.options.name.clone(),
             lifecycle: Arc::clone(&dependencies.lifecycle),
             tasks: dependencies.tasks.clone(),
-            lookups: Lookups::new(local.clone(), shared, dependencies),
+            lookups: Lookups::new(local.clone(), journal, dependencies),
             local,
-        })
+        }
     }
 
     pub(crate) fn journal_client(&self) -> Arc<SharedJournalClient> {
@@ -124,9 +127,8 @@ impl SharedBranches {
             }
             // Retries a failed lookup only in the next round, because the lookup may keep failing until a later promise in this list has
             // ended.
-            if let Some(JournaledBranch::Promised(promise)) =
-                self.calls.try_find(&self.shared, transaction).await?
-                && self.local.adopt(transaction, promise) == Replacement::Done
+            if let Some(JournaledBranch::Promised(promise)) = self.journal.try_find(transaction).await?
+                && self.local.adopt(transaction, promise) == Replacement::Allowed
             {
                 tracing::info!(%transaction, participant = %self.participant, "took over a promise in doubt");
             }
@@ -137,11 +139,13 @@ impl SharedBranches {
     /// Retries the decisions that are set aside here, and that an operator has settled at another process. None if the participant stops.
     async fn retry_settled(&self) -> Option<()> {
         for branch in self.stuck.list().into_iter().filter(|branch| branch.set_aside) {
-            let found = self.calls.try_find(&self.shared, branch.transaction).await?;
-            if let (StuckCall::Commit, Some(JournaledBranch::Committed { .. }))
-            | (StuckCall::Abort, Some(JournaledBranch::Nothing | JournaledBranch::Closed)) =
-                (branch.call, found)
-            {
+            let found = self.journal.try_find(branch.transaction).await?;
+            let is_settled = found.is_some_and(|found| match branch.call {
+                StuckCall::Commit => found.shows_commit(),
+                StuckCall::Abort => found.shows_abort(),
+                StuckCall::Restore => false,
+            });
+            if is_settled {
                 // Ignores the error, because an operator may already have released the branch in this process.
                 let _ = self.stuck.release(branch.transaction, Release::Retry);
             }

@@ -8,14 +8,15 @@ use unanimo_core::participant::shared_commit_witness;
 
 use super::dependencies::Dependencies;
 use super::registry::Branches;
+use crate::journal::Journal;
 use crate::lifecycle::Lifecycle;
-use crate::resource_manager::{PendingCommit, PendingSync, ResourceCalls, SharedJournalClient};
+use crate::resource_manager::PendingSync;
 
 pub(crate) struct CommitSyncer {
     branches: Arc<Branches>,
     pending: Arc<PendingSync>,
     linger: Duration,
-    calls: Arc<ResourceCalls>,
+    journal: Arc<dyn Journal>,
     lifecycle: Arc<Lifecycle>,
 }
 
@@ -25,7 +26,7 @@ impl CommitSyncer {
             branches: Arc::clone(branches),
             pending: Arc::clone(&dependencies.pending_sync),
             linger: dependencies.options.sync_after,
-            calls: Arc::clone(&dependencies.calls),
+            journal: Arc::clone(&dependencies.journal),
             lifecycle: Arc::clone(&dependencies.lifecycle),
         }
     }
@@ -67,24 +68,15 @@ impl CommitSyncer {
         if commits.is_empty() {
             return;
         }
-        if let Some(shared) = self.calls.shared() {
-            return self.sync_shared(shared, commits).await;
-        }
-        if self.calls.sync().await.is_some() {
-            for commit in commits {
-                self.branches.finish_decision(commit.transaction, None);
-            }
-        }
-    }
-
-    async fn sync_shared(&self, shared: &SharedJournalClient, commits: Vec<PendingCommit>) {
-        let Some(synced) = self.calls.sync_shared(shared).await else {
+        let Some(synced) = self.journal.sync().await else {
             return;
         };
         for commit in commits {
-            match shared_commit_witness(commit.generation, synced) {
-                Some(witness) => self.branches.finish_decision(commit.transaction, Some(witness)),
-                None => self.branches.repeat_commit(commit.transaction),
+            match synced.map(|synced| shared_commit_witness(commit.generation, synced)) {
+                Some(None) => self.branches.repeat_commit(commit.transaction),
+                synced_at => self
+                    .branches
+                    .finish_decision(commit.transaction, synced_at.flatten()),
             }
         }
     }

@@ -24,8 +24,9 @@ use super::registration::{
 use crate::backoff::Jitter;
 use crate::branch::SharedBranches;
 use crate::heartbeats::Heartbeats;
+use crate::journal::SharedJournalClient;
 use crate::lifecycle::Lifecycle;
-use crate::resource_manager::{CallSupervisor, SharedJournalClient};
+use crate::resource_manager::CallSupervisor;
 use crate::shared_journal::{HEARTBEAT_INTERVAL, SharedState};
 use crate::{ParticipantOptions, StopReason};
 

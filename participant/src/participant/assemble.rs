@@ -1,6 +1,8 @@
-//! Builds a participant from its [`Parts`]: checks the options, replays the journal, connects the components, and spawns the
-//! background tasks.
+//! Builds a participant from its parts: checks the options, opens the journal, connects the components, and spawns the background
+//! tasks.
 
+use std::path::PathBuf;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -8,16 +10,18 @@ use futures::future::BoxFuture;
 use tokio::sync::watch;
 use tokio_util::task::TaskTracker;
 use unanimo_client::{Client, ClientOptions};
-use unanimo_core::Address;
 use unanimo_core::access::Role;
+use unanimo_core::participant::RecoveredBranch;
 use unanimo_core::table::Witness;
-use unanimo_journal::RunningWriter;
+use unanimo_core::{Address, Generation};
+use unanimo_journal::{Disk, RunningWriter};
 use unanimo_proto::identity::{Caller, IdentityHeader};
-use unanimo_proto::transport::{Credentials, PlainText, TlsConnector};
+use unanimo_proto::transport::{Clock, Connector, Credentials, PlainText, TlsConnector};
+use unanimo_table::Table;
 use unanimo_trace::FailureLog;
 
-use super::{Inner, Participant};
-use crate::background::spawn_tasks;
+use super::{Backend, DatabaseBackend, FolderBackend, Inner, Participant};
+use crate::background::{spawn_folder_tasks, spawn_tasks};
 use crate::backoff::Jitter;
 use crate::blocking::run_blocking;
 use crate::branch::{
@@ -25,30 +29,58 @@ use crate::branch::{
     SharedBranches,
 };
 use crate::heartbeats::Heartbeats;
+use crate::journal::{DatabaseJournal, FolderJournal, Journal, SharedJournalClient};
 use crate::lifecycle::{Lifecycle, spawn_supervised};
 use crate::observer::observe;
 use crate::peers::Peers;
 use crate::resource_manager::{
-    AnyResourceManager, BindingFile, BindingGuard, CallSupervisor, HoldRestorer, PendingSync, ResourceCalls,
-    SharedJournalClient, StuckBranches,
+    AnyResourceManager, BindingFile, BindingGuard, CallSupervisor, EndedTransactions, HoldRestorer,
+    PendingSync, ResourceCalls, StuckBranches,
 };
+use crate::shared_journal::SharedJournal;
 use crate::statistics::Counters;
 use crate::storage::{BranchTable, ReplayResult, Store};
-use crate::{ParticipantOptions, Parts, StartError, StartOptions};
+use crate::{DiskExecutor, ParticipantOptions, StartError, StartOptions};
 
 /// Cap on configured timeouts, because adding `Duration::MAX` to an `Instant` overflows.
 const MAX_TIMEOUT: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 
+/// The network, the clock and the randomness of a participant: see [`Parts`](crate::Parts).
+pub(super) struct Environment {
+    pub(super) connector: Arc<dyn Connector>,
+    pub(super) clock: Arc<dyn Clock>,
+    pub(super) seed: u64,
+    pub(super) random: u32,
+}
+
+/// The storage of the journal.
+pub(super) enum Storage {
+    Folder(Files),
+    Database(Arc<dyn SharedJournal>),
+}
+
+/// The contents of a data folder.
+pub(super) struct Files {
+    pub(super) path: PathBuf,
+    pub(super) disk: Arc<dyn Disk>,
+    pub(super) table: Arc<dyn Table>,
+    pub(super) executor: DiskExecutor,
+}
+
 /// Opens a participant. Has no type parameters, so that it is compiled here and not in each service.
 pub(super) fn assemble(
     start: StartOptions,
-    parts: Parts,
+    environment: Environment,
+    storage: Storage,
     manager: Arc<dyn AnyResourceManager>,
 ) -> BoxFuture<'static, Result<Participant, StartError>> {
     Box::pin(async move {
-        let assembly = Assembly::new(start, parts, manager)?;
-        let storage = assembly.open_storage().await?;
-        let inner = Arc::new(assembly.launch(storage));
+        let assembly = Assembly::new(start, environment, manager)?;
+        let inner = match storage {
+            Storage::Folder(files) => assembly.with_folder(files).await?,
+            Storage::Database(journal) => assembly.with_database(journal)?,
+        };
+        let inner = Arc::new(inner);
         Ok(Participant { inner })
     })
 }
@@ -56,30 +88,31 @@ pub(super) fn assemble(
 /// The checked options, and the components that exist before the journal is open.
 struct Assembly {
     options: Arc<ParticipantOptions>,
+    address: Address,
     credentials: Option<Credentials>,
-    parts: Parts,
+    environment: Environment,
     manager: Arc<dyn AnyResourceManager>,
-    /// None with a data folder.
-    shared_journal_client: Option<Arc<SharedJournalClient>>,
     client: Client,
     identity: IdentityHeader,
     lifecycle: Arc<Lifecycle>,
     jitter: Arc<Jitter>,
 }
 
-/// A replayed journal that has recorded this start.
-struct OpenStorage {
-    store: Arc<Store>,
-    writer: RunningWriter,
-    start: Witness,
-    replayed: ReplayResult,
+/// The components around the resource manager, on which a journal is built.
+struct ManagerComponents {
+    counters: Arc<Counters>,
+    stuck: Arc<StuckBranches>,
+    supervisor: Arc<CallSupervisor>,
+    restorer: Arc<HoldRestorer>,
+    calls: Arc<ResourceCalls>,
+    ended: Arc<EndedTransactions>,
 }
 
 impl Assembly {
     /// Checks the options, before the journal is touched.
     fn new(
         start: StartOptions,
-        mut parts: Parts,
+        mut environment: Environment,
         manager: Arc<dyn AnyResourceManager>,
     ) -> Result<Self, StartError> {
         let StartOptions {
@@ -103,7 +136,7 @@ impl Assembly {
         match &credentials {
             Some(credentials) => {
                 check_certificate(&options, credentials)?;
-                parts.connector = Arc::new(TlsConnector::new(credentials.clone(), PlainText::Refused));
+                environment.connector = Arc::new(TlsConnector::new(credentials.clone(), PlainText::Refused));
             }
             None if !address.is_loopback() => tracing::warn!(
                 participant = %options.name,
@@ -113,175 +146,228 @@ impl Assembly {
             None => {}
         }
         let identity = IdentityHeader::of(Caller::Participant);
-        let shared_journal_client = shared_journal_client(&options, &parts, manager.as_ref(), &identity)?;
-        if shared_journal_client.is_some() && address.is_unspecified() {
-            let address = options.address;
-            return Err(StartError::NoHost { address });
-        }
         let client_options =
             ClientOptions::new(options.cluster.clone(), options.coordinators.iter().cloned());
         Ok(Self {
-            client: Client::of_participant(client_options, parts.connector.as_ref(), identity.clone())?,
-            jitter: Arc::new(Jitter::new(parts.seed)),
+            client: Client::of_participant(client_options, environment.connector.as_ref(), identity.clone())?,
+            jitter: Arc::new(Jitter::new(environment.seed)),
             lifecycle: Arc::new(Lifecycle::new()),
             options: Arc::new(options),
+            address,
             credentials,
-            parts,
+            environment,
             manager,
-            shared_journal_client,
             identity,
         })
     }
 
-    /// Replays the journal, and durably records the next generation in it.
-    async fn open_storage(&self) -> Result<OpenStorage, StartError> {
-        let (options, disk) = (Arc::clone(&self.options), Arc::clone(&self.parts.disk));
-        let table = BranchTable::new(Arc::clone(&self.parts.table));
-        let opened = run_blocking(self.parts.writing, move || Store::open(&options, disk, table));
+    async fn with_folder(self, files: Files) -> Result<Inner, StartError> {
+        let (store, writer, replayed, start) = self.open_store(&files).await?;
+        let recovered = replayed.in_doubt.iter();
+        let recovered = recovered.map(|promise| promise.branch.transaction()).collect();
+        let stuck = StuckBranches::new(self.options.name.clone(), recovered, replayed.previous_errors);
+        let manager = self.manager_components(stuck, Some((Arc::clone(&store), files.executor)));
+        let binding = self.manager.binding_table().map(|table| {
+            let file = BindingFile::new(files.disk, files.executor);
+            let (supervisor, counters) = (&manager.supervisor, &manager.counters);
+            Arc::new(BindingGuard::new(
+                &self.options,
+                table,
+                file,
+                supervisor,
+                &self.lifecycle,
+                counters,
+            ))
+        });
+        let journal = FolderJournal {
+            store: Arc::clone(&store),
+            cluster: self.options.cluster.clone(),
+            start,
+            calls: Arc::clone(&manager.calls),
+            ended: Arc::clone(&manager.ended),
+            lifecycle: Arc::clone(&self.lifecycle),
+            disk_executor: files.executor,
+        };
+        let dependencies = self.dependencies(manager, Arc::new(journal), start.generation);
+        let branches = Arc::new(Branches::new(&dependencies));
+        spawn_folder_tasks(&store, &dependencies, files.executor);
+        let backend = Backend::Folder(FolderBackend {
+            recovery: Arc::new(BranchRecovery::new(
+                &branches,
+                &dependencies,
+                &store,
+                binding.clone(),
+            )),
+            store,
+            writer: Mutex::new(Some(writer)),
+            disk_executor: files.executor,
+            registration_position: start.position,
+            binding,
+        });
+        Ok(self.launch(dependencies, branches, backend, replayed.in_doubt))
+    }
+
+    /// Replays the journal, and durably records the next generation in it. Returns that generation, with the position that it registers.
+    async fn open_store(
+        &self,
+        files: &Files,
+    ) -> Result<(Arc<Store>, RunningWriter, ReplayResult, Witness), StartError> {
+        let (options, disk) = (Arc::clone(&self.options), Arc::clone(&files.disk));
+        let table = BranchTable::new(Arc::clone(&files.table));
+        let opened = run_blocking(files.executor, move || Store::open(&options, disk, table));
         let (store, writer, replayed) = opened.await?;
-        let store = Arc::new(store);
         self.identity.set(store.identity());
         let lifecycle = Arc::clone(&self.lifecycle);
         store.on_failure(move |reason| lifecycle.stop(reason));
-        let writer = RunningWriter::start(writer, self.parts.writing).map_err(|source| StartError::Data {
-            path: self.options.data.clone(),
+        let writer = RunningWriter::start(writer, files.executor).map_err(|source| StartError::Data {
+            path: files.path.clone(),
             source,
         })?;
-        let generation = replayed.generation.next(self.parts.random);
+        let generation = replayed.generation.next(self.environment.random);
         store.record_start(&self.options, generation).await?;
         let start = Witness {
             generation,
             position: replayed.registration_position,
         };
-        Ok(OpenStorage {
-            store,
-            writer,
-            start,
-            replayed,
-        })
+        Ok((Arc::new(store), writer, replayed, start))
     }
 
-    /// Builds the components that the branches depend on.
-    fn build_dependencies(&self, storage: &mut OpenStorage) -> Dependencies {
-        let Self {
-            options,
-            lifecycle,
-            jitter,
-            ..
-        } = self;
-        let OpenStorage { store, replayed, .. } = storage;
-        let counters = Arc::new(Counters::new(&options.name));
-        let recovered = replayed
-            .in_doubt
-            .iter()
-            .map(|promise| promise.branch.transaction());
-        let previous_errors = std::mem::take(&mut replayed.previous_errors);
-        let stuck = Arc::new(StuckBranches::new(
-            options.name.clone(),
-            recovered.collect(),
-            previous_errors,
-        ));
-        let (max_backoff, disk_executor) = (options.retry_pause_max, self.parts.writing);
-        let supervisor = Arc::new(CallSupervisor::new(
-            lifecycle,
-            &counters,
-            jitter,
-            max_backoff,
-            store,
-            disk_executor,
-        ));
+    fn with_database(self, journal: Arc<dyn SharedJournal>) -> Result<Inner, StartError> {
+        let (options, Environment { connector, clock, .. }) = (&self.options, &self.environment);
+        if self.address.is_unspecified() {
+            let address = options.address.clone();
+            return Err(StartError::NoHost { address });
+        }
+        let (cluster, name) = (options.cluster.clone(), options.name.clone());
+        let stuck = StuckBranches::new(name.clone(), Default::default(), Default::default());
+        let peers = Peers::new(
+            cluster,
+            self.identity.clone(),
+            name,
+            Arc::clone(connector),
+            Arc::clone(clock),
+        );
+        let client =
+            SharedJournalClient::new(journal, peers, options, Arc::clone(clock), self.identity.clone());
+        let manager = self.manager_components(stuck, None);
+        let journal = DatabaseJournal::new(
+            client,
+            &manager.calls,
+            &manager.supervisor,
+            &manager.ended,
+            &self.lifecycle,
+        );
+        let journal = Arc::new(journal);
+        // A process without a folder cannot count its starts; the random bits tell it from its peers and predecessors.
+        let generation = Generation::default().next(self.environment.random);
+        let dependencies = self.dependencies(manager, Arc::clone(&journal) as _, generation);
+        let branches = Arc::new(Branches::new(&dependencies));
+        let backend = Backend::Database(DatabaseBackend {
+            branches: Arc::new(SharedBranches::new(&branches, &journal, &dependencies)),
+            heartbeats: Arc::new(Heartbeats::new(&branches, journal.client(), &dependencies)),
+        });
+        Ok(self.launch(dependencies, branches, backend, Vec::new()))
+    }
+
+    fn manager_components(
+        &self,
+        stuck: StuckBranches,
+        store: Option<(Arc<Store>, DiskExecutor)>,
+    ) -> ManagerComponents {
+        let (options, lifecycle) = (&self.options, &self.lifecycle);
+        let (counters, stuck) = (Arc::new(Counters::new(&options.name)), Arc::new(stuck));
+        let supervisor =
+            CallSupervisor::new(lifecycle, &counters, &self.jitter, options.retry_pause_max, store);
+        let supervisor = Arc::new(supervisor);
         let restorer = Arc::new(HoldRestorer::new(&self.manager, &supervisor, &stuck, lifecycle));
-        let (manager, shared) = (Arc::clone(&self.manager), self.shared_journal_client.clone());
+        let manager = Arc::clone(&self.manager);
         let calls = ResourceCalls::new(
             manager,
-            shared,
             &supervisor,
             &restorer,
             &stuck,
             lifecycle,
             options.redo_bytes,
         );
-        Dependencies {
-            options: Arc::clone(options),
-            store: Arc::clone(store),
-            start: storage.start,
-            calls: Arc::new(calls),
-            binding: self.build_binding_guard(&supervisor, &counters),
+        ManagerComponents {
+            counters,
+            stuck,
             supervisor,
             restorer,
-            stuck,
+            calls: Arc::new(calls),
             ended: Arc::default(),
+        }
+    }
+
+    /// The components that the branches depend on.
+    fn dependencies(
+        &self,
+        manager: ManagerComponents,
+        journal: Arc<dyn Journal>,
+        generation: Generation,
+    ) -> Dependencies {
+        let options = &self.options;
+        Dependencies {
+            options: Arc::clone(options),
+            generation,
+            journal,
+            calls: manager.calls,
+            supervisor: manager.supervisor,
+            restorer: manager.restorer,
+            stuck: manager.stuck,
+            ended: manager.ended,
             pending_sync: Arc::new(PendingSync::new(options.in_flight)),
             in_doubt: Arc::new(BranchesInDoubt::new(options.inquiry_after)),
-            lifecycle: Arc::clone(lifecycle),
-            counters,
-            clock: Arc::clone(&self.parts.clock),
+            lifecycle: Arc::clone(&self.lifecycle),
+            counters: manager.counters,
+            clock: Arc::clone(&self.environment.clock),
             tasks: TaskTracker::new(),
         }
     }
 
-    fn build_binding_guard(
-        &self,
-        supervisor: &Arc<CallSupervisor>,
-        counters: &Arc<Counters>,
-    ) -> Option<Arc<BindingGuard>> {
-        let table = self
-            .manager
-            .binding_table()
-            .filter(|_| self.options.has_folder())?;
-        let file = BindingFile::new(Arc::clone(&self.parts.disk), self.parts.writing);
-        let guard = BindingGuard::new(&self.options, table, file, supervisor, &self.lifecycle, counters);
-        Some(Arc::new(guard))
-    }
-
-    /// Creates the branch registry and spawns its tasks.
-    fn launch(self, mut storage: OpenStorage) -> Inner {
-        let dependencies = self.build_dependencies(&mut storage);
-        let branches = Arc::new(Branches::new(&dependencies));
-        let shared_branches = SharedBranches::new(&branches, &dependencies).map(Arc::new);
-        let heartbeats = Heartbeats::new(&branches, &dependencies).map(Arc::new);
+    /// Spawns the tasks of the branch registry. `promises` are the branches for recovery.
+    fn launch(
+        self,
+        dependencies: Dependencies,
+        branches: Arc<Branches>,
+        backend: Backend,
+        promises: Vec<RecoveredBranch>,
+    ) -> Inner {
         let set_aside = SetAsideBranches::new(&branches, &dependencies);
         let commit_syncer = Arc::new(CommitSyncer::new(&branches, &dependencies));
-        spawn_tasks(&branches, &dependencies, self.parts.writing);
+        spawn_tasks(&branches, &dependencies);
         spawn_supervised(&self.lifecycle, Arc::clone(&commit_syncer).run());
         self.spawn_observer(&branches, &dependencies);
-        let router = MessageRouter::new(
-            &branches,
-            shared_branches.clone(),
-            set_aside.clone(),
-            &dependencies,
-        );
+        let shared_branches = match &backend {
+            Backend::Folder(_) => None,
+            Backend::Database(database) => Some(Arc::clone(&database.branches)),
+        };
+        let router = MessageRouter::new(&branches, shared_branches, set_aside.clone(), &dependencies);
         Inner {
             options: self.options,
             credentials: self.credentials,
-            generation: storage.start.generation,
-            registration_position: storage.start.position,
-            store: storage.store,
+            generation: dependencies.generation,
+            backend,
             router: Arc::new(router),
             set_aside,
             commit_syncer,
-            recovery: Arc::new(BranchRecovery::new(&branches, &dependencies)),
             supervisor: dependencies.supervisor,
             stuck: dependencies.stuck,
             ended_transactions: dependencies.ended,
             branches,
-            shared_branches,
-            heartbeats,
-            binding: dependencies.binding,
             in_doubt: dependencies.in_doubt,
             bad_context_log: FailureLog::default(),
             lifecycle: self.lifecycle,
             counters: dependencies.counters,
             jitter: self.jitter,
-            clock: self.parts.clock,
+            clock: self.environment.clock,
             client: self.client,
             identity: self.identity,
-            disk_executor: self.parts.writing,
             tasks: dependencies.tasks,
-            promises: Mutex::new(Some(storage.replayed.in_doubt)),
+            promises: Mutex::new(Some(promises)),
             recovered: watch::Sender::new(false),
             recovery_error: Mutex::default(),
-            writers: Mutex::new(Some(storage.writer)),
+            is_ending: AtomicBool::new(false),
             ended: watch::Sender::new(false),
         }
     }
@@ -293,31 +379,10 @@ impl Assembly {
             Arc::downgrade(branches),
             Arc::clone(&dependencies.in_doubt),
             Arc::clone(&self.lifecycle),
-            Arc::clone(&self.parts.clock),
+            Arc::clone(&self.environment.clock),
         );
         spawn_supervised(&self.lifecycle, observer);
     }
-}
-
-/// The calls to the shared journal and to the other processes of this participant. None with a data folder.
-fn shared_journal_client(
-    options: &ParticipantOptions,
-    parts: &Parts,
-    manager: &dyn AnyResourceManager,
-    identity: &IdentityHeader,
-) -> Result<Option<Arc<SharedJournalClient>>, StartError> {
-    let Some(journal) = manager.shared_journal() else {
-        return Ok(None);
-    };
-    // The options, not `parts`, determine whether there is a folder, because a simulation injects its own parts.
-    if options.has_folder() {
-        return Err(StartError::TwoJournals);
-    }
-    let (name, clock) = (options.name.clone(), Arc::clone(&parts.clock));
-    let (cluster, connector) = (options.cluster.clone(), Arc::clone(&parts.connector));
-    let peers = Peers::new(cluster, identity.clone(), name, connector, Arc::clone(&clock));
-    let client = SharedJournalClient::new(journal, peers, options, clock, identity.clone());
-    Ok(Some(Arc::new(client)))
 }
 
 fn check_certificate(options: &ParticipantOptions, credentials: &Credentials) -> Result<(), StartError> {

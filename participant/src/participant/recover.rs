@@ -5,7 +5,7 @@ use std::sync::{Arc, PoisonError};
 use unanimo_core::TransactionId;
 use unanimo_core::participant::RecoveredBranch;
 
-use super::Participant;
+use super::{Backend, DatabaseBackend, FolderBackend, Participant};
 use crate::StartError;
 use crate::coordinator_client::{Inquirer, Registrar, SharedRegistrar};
 use crate::lifecycle::spawn_supervised;
@@ -54,10 +54,16 @@ impl Participant {
     async fn run_recovery(self, promises: Vec<RecoveredBranch>) {
         let inner = &self.inner;
         let in_doubt = promises.len();
+        let recovering = async {
+            match &inner.backend {
+                Backend::Folder(folder) => folder.recovery.recover(promises).await,
+                Backend::Database(database) => database.heartbeats.enter().await.map(|()| Ok(Vec::new())),
+            }
+        };
         // Both are cancel-safe; dropping a call has the effect of a crash.
         let recovered = tokio::select! {
             biased;
-            recovered = inner.recovery.recover(promises) => recovered,
+            recovered = recovering => recovered,
             _ = inner.lifecycle.stopped() => None,
         };
         let unpromised = match recovered {
@@ -82,23 +88,9 @@ impl Participant {
         inner.lifecycle.serve();
         // Sent before any task starts that may stop the participant.
         inner.recovered.send_replace(true);
-        if let (Some(shared_branches), Some(heartbeats)) = (&inner.shared_branches, &inner.heartbeats) {
-            spawn_supervised(&inner.lifecycle, Arc::clone(heartbeats).run());
-            let registrar = SharedRegistrar {
-                client: inner.client.clone(),
-                credentials: inner.credentials.clone(),
-                identity: inner.identity.clone(),
-                options: Arc::clone(&inner.options),
-                shared: shared_branches.journal_client(),
-                supervisor: Arc::clone(&inner.supervisor),
-                shared_branches: Arc::clone(shared_branches),
-                heartbeats: Arc::clone(heartbeats),
-                lifecycle: Arc::clone(&inner.lifecycle),
-                jitter: Arc::clone(&inner.jitter),
-            };
-            spawn_supervised(&inner.lifecycle, registrar.run());
-        } else {
-            self.spawn_registrar(unpromised);
+        match &inner.backend {
+            Backend::Folder(folder) => self.spawn_registrar(folder, unpromised),
+            Backend::Database(database) => self.spawn_shared_registrar(database),
         }
         spawn_supervised(
             &inner.lifecycle,
@@ -116,7 +108,25 @@ impl Participant {
         );
     }
 
-    fn spawn_registrar(&self, unpromised: Vec<TransactionId>) {
+    fn spawn_shared_registrar(&self, database: &DatabaseBackend) {
+        let inner = &self.inner;
+        spawn_supervised(&inner.lifecycle, Arc::clone(&database.heartbeats).run());
+        let registrar = SharedRegistrar {
+            client: inner.client.clone(),
+            credentials: inner.credentials.clone(),
+            identity: inner.identity.clone(),
+            options: Arc::clone(&inner.options),
+            shared: database.branches.journal_client(),
+            supervisor: Arc::clone(&inner.supervisor),
+            shared_branches: Arc::clone(&database.branches),
+            heartbeats: Arc::clone(&database.heartbeats),
+            lifecycle: Arc::clone(&inner.lifecycle),
+            jitter: Arc::clone(&inner.jitter),
+        };
+        spawn_supervised(&inner.lifecycle, registrar.run());
+    }
+
+    fn spawn_registrar(&self, folder: &FolderBackend, unpromised: Vec<TransactionId>) {
         let inner = &self.inner;
         spawn_supervised(
             &inner.lifecycle,
@@ -126,10 +136,10 @@ impl Participant {
                 identity: inner.identity.clone(),
                 options: Arc::clone(&inner.options),
                 generation: inner.generation,
-                registration_position: inner.registration_position,
-                store: Arc::clone(&inner.store),
+                registration_position: folder.registration_position,
+                store: Arc::clone(&folder.store),
                 ended: Arc::clone(&inner.ended_transactions),
-                recovery: Arc::clone(&inner.recovery),
+                recovery: Arc::clone(&folder.recovery),
                 unpromised,
                 lifecycle: Arc::clone(&inner.lifecycle),
                 jitter: Arc::clone(&inner.jitter),

@@ -1,19 +1,21 @@
 //! The constructors of a participant, and the real disk, table and network that they use by default.
 
+use std::io;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
-use unanimo_journal::{Disk, RealDisk};
+use unanimo_journal::RealDisk;
 use unanimo_proto::transport::{SystemClock, TcpConnector};
 use unanimo_table::{PackedTable, SledOptions, SledTable, Table, WriteBackTable};
 
 use super::Participant;
-use super::assemble::assemble;
+use super::assemble::{Environment, Files, Storage, assemble};
 use crate::blocking::on_blocking_thread;
 use crate::lifecycle::StartGuard;
 use crate::resource_manager::AnyResourceManager;
-use crate::storage::{RecentOutcomes, VolatileDisk};
-use crate::{DiskExecutor, Parts, ResourceManager, StartError, StartOptions};
+use crate::shared_journal::SharedJournal;
+use crate::{DiskExecutor, ParticipantOptions, Parts, ResourceManager, StartError, StartOptions};
 
 impl Participant {
     /// Starts with the real disk, sled and TCP. On return the holds of all prepared branches are restored, and messages are
@@ -81,14 +83,14 @@ impl Participant {
     ) -> BoxFuture<'static, Result<Self, StartError>> {
         Box::pin(async move {
             let options = &start.options;
-            if !options.has_folder() {
-                return Self::open_without_folder(start, manager).await;
-            }
             // Checked before the folder is created, which a container without a volume may not allow.
-            if manager.shared_journal().is_some() {
-                return Err(StartError::TwoJournals);
-            }
-            let folder = options.data.clone();
+            let path = match JournalLocation::of(options, manager.as_ref())? {
+                JournalLocation::Folder(path) => path,
+                JournalLocation::Database(journal) => {
+                    return assemble(start, real_environment(), Storage::Database(journal), manager).await;
+                }
+            };
+            let folder = path.clone();
             let opened = on_blocking_thread(move || -> Result<_, StartError> {
                 let data = |source| StartError::Data {
                     path: folder.clone(),
@@ -105,7 +107,7 @@ impl Participant {
             let (table, writer) = WriteBackTable::new(Arc::new(PackedTable::new(Arc::clone(&backing) as _)));
             let table = Arc::new(table);
             writer.spawn().map_err(|source| StartError::Data {
-                path: options.data.clone(),
+                path: path.clone(),
                 source,
             })?;
             if let Some(set_aside) = &opened.set_aside {
@@ -115,8 +117,13 @@ impl Participant {
                     "branch table damaged; rebuilding it from the journal"
                 );
             }
-            let parts = real_parts(Arc::new(disk), Arc::clone(&table) as _);
-            let participant = assemble(start, parts, manager).await?;
+            let files = Files {
+                path,
+                disk: Arc::new(disk),
+                table: Arc::clone(&table) as _,
+                executor: DiskExecutor::Threads,
+            };
+            let participant = assemble(start, real_environment(), Storage::Folder(files), manager).await?;
             if opened.set_aside.is_some() {
                 let guard = StartGuard::new(&participant.inner.lifecycle);
                 on_blocking_thread(move || table.checkpoint().and_then(|()| backing.rebuilt())).await?;
@@ -124,21 +131,6 @@ impl Participant {
             }
             Ok(participant)
         })
-    }
-
-    /// [`open`](Self::open) for a participant whose journal is in its service's database.
-    async fn open_without_folder(
-        start: StartOptions,
-        manager: Arc<dyn AnyResourceManager>,
-    ) -> Result<Self, StartError> {
-        if manager.shared_journal().is_none() {
-            return Err(StartError::NoJournal);
-        }
-        let parts = real_parts(
-            Arc::new(VolatileDisk::default()),
-            Arc::new(RecentOutcomes::default()),
-        );
-        assemble(start, parts, manager).await
     }
 
     /// Like [`open`](Self::open), with injected [`Parts`].
@@ -151,19 +143,55 @@ impl Participant {
         parts: Parts,
         manager: impl ResourceManager,
     ) -> Result<Self, StartError> {
-        assemble(options.into(), parts, Arc::new(manager)).await
+        let (start, manager): (StartOptions, Arc<dyn AnyResourceManager>) =
+            (options.into(), Arc::new(manager));
+        let storage = match JournalLocation::of(&start.options, manager.as_ref())? {
+            JournalLocation::Folder(path) => Storage::Folder(Files {
+                path,
+                disk: parts.disk,
+                table: parts.table,
+                executor: parts.writing,
+            }),
+            JournalLocation::Database(journal) => Storage::Database(journal),
+        };
+        let environment = Environment {
+            connector: parts.connector,
+            clock: parts.clock,
+            seed: parts.seed,
+            random: parts.random,
+        };
+        assemble(start, environment, storage, manager).await
     }
 }
 
-/// The real network, clock and threads, with this storage.
-fn real_parts(disk: Arc<dyn Disk>, table: Arc<dyn Table>) -> Parts {
-    Parts {
-        disk,
-        table,
+/// Where the journal is. The options and the resource manager have to agree on it.
+enum JournalLocation {
+    Folder(PathBuf),
+    Database(Arc<dyn SharedJournal>),
+}
+
+impl JournalLocation {
+    fn of(options: &ParticipantOptions, manager: &dyn AnyResourceManager) -> Result<Self, StartError> {
+        match (options.data.clone(), manager.shared_journal()) {
+            // The files would go to the working directory, and the next start may have another one.
+            (Some(path), _) if path.as_os_str().is_empty() => {
+                let remedy = "its path is empty: name a folder, or use ParticipantOptions::without_folder";
+                let source = io::Error::new(io::ErrorKind::InvalidInput, remedy);
+                Err(StartError::Data { path, source })
+            }
+            (Some(path), None) => Ok(Self::Folder(path)),
+            (None, Some(journal)) => Ok(Self::Database(journal)),
+            (Some(_), Some(_)) => Err(StartError::TwoJournals),
+            (None, None) => Err(StartError::NoJournal),
+        }
+    }
+}
+
+fn real_environment() -> Environment {
+    Environment {
         connector: TcpConnector::shared(),
+        clock: SystemClock::shared(),
         seed: rand::random(),
         random: rand::random(),
-        clock: SystemClock::shared(),
-        writing: DiskExecutor::Threads,
     }
 }

@@ -1,13 +1,13 @@
 //! The graceful shutdown of a participant.
 
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use tokio::runtime::Handle;
 use tokio::time::{Instant, timeout, timeout_at};
-use unanimo_journal::RunningWriter;
 
-use super::{Inner, Participant};
+use super::{Backend, FolderBackend, Inner, Participant};
 use crate::StopReason;
 use crate::blocking::run_blocking;
 use crate::lifecycle::supervise;
@@ -74,16 +74,11 @@ impl Participant {
     /// Shuts down in its own task, so that a cancelled caller does not interrupt it.
     fn begin_shutdown(&self) {
         let inner = &self.inner;
-        let writers = inner
-            .writers
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take();
-        if let Some(writers) = writers {
+        if !inner.is_ending.swap(true, Ordering::Relaxed) {
             let guard = ShutdownGuard(Arc::clone(inner));
             // A signal handler may have no runtime.
             let runtime = Handle::try_current().unwrap_or_else(|_| inner.lifecycle.runtime().clone());
-            runtime.spawn(async move { supervise(&guard.0.lifecycle, guard.0.end(writers)).await });
+            runtime.spawn(async move { supervise(&guard.0.lifecycle, guard.0.end()).await });
         }
     }
 
@@ -129,15 +124,15 @@ impl Inner {
         }
         let branches = self.branches.in_flight().saturating_sub(joined);
         if branches > 0 {
-            let sequel = match self.shared_branches {
-                Some(_) => "any other process of the participant takes them over",
-                None => "inquiries resume at the next start",
+            let sequel = match self.backend {
+                Backend::Database(_) => "any other process of the participant takes them over",
+                Backend::Folder(_) => "inquiries resume at the next start",
             };
             tracing::warn!(%participant, branches, "shutdown timeout: branches are still in doubt; {sequel}");
         }
     }
 
-    async fn end(&self, writers: RunningWriter) {
+    async fn end(&self) {
         let shutdown_timeout = self.options.shutdown_patience;
         self.drain(Instant::now() + shutdown_timeout).await;
         // Joined work is not in the journal, so no later start would abort it, and a resource manager that outlives the participant would
@@ -153,8 +148,8 @@ impl Inner {
             self.tasks.wait().await;
             self.commit_syncer.sync().await;
             self.set_aside.retry_at_shutdown().await;
-            if let Some(heartbeats) = &self.heartbeats {
-                heartbeats.leave().await;
+            if let Backend::Database(database) = &self.backend {
+                database.heartbeats.leave().await;
             }
         };
         // A separate timeout, because a single branch in doubt uses up the timeout of the drain.
@@ -162,26 +157,44 @@ impl Inner {
             let (participant, calls) = (&self.options.name, self.tasks.len());
             tracing::warn!(%participant, calls, "shutdown timeout: calls of the resource manager are still running");
         }
-        self.store.close();
-        writers.ended().await;
+        match &self.backend {
+            Backend::Folder(folder) => self.close_folder(folder).await,
+            Backend::Database(_) => self.branches.confirm_recorded(),
+        }
+        self.lifecycle.stop(StopReason::Shutdown);
+    }
+
+    async fn close_folder(&self, folder: &FolderBackend) {
+        folder.store.close();
+        let writer = folder
+            .writer
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .take();
+        if let Some(writer) = writer {
+            writer.ended().await;
+        }
         // Calls whose record has just become durable are answered before the stop.
         self.branches.confirm_recorded();
         if self.lifecycle.check_running().is_ok() {
-            let store = Arc::clone(&self.store);
-            if let Err(reason) = run_blocking(self.disk_executor, move || store.flush_and_checkpoint()).await
+            let store = Arc::clone(&folder.store);
+            if let Err(reason) =
+                run_blocking(folder.disk_executor, move || store.flush_and_checkpoint()).await
             {
                 self.lifecycle.stop(reason);
             }
         }
         // Advances the binding last, because a commit counts only once its record is durable.
-        if let Some(binding) = &self.binding
-            && timeout(shutdown_timeout / 2, binding.advance_after_commits())
-                .await
-                .is_err()
+        if let Some(binding) = &folder.binding
+            && timeout(
+                self.options.shutdown_patience / 2,
+                binding.advance_after_commits(),
+            )
+            .await
+            .is_err()
         {
             let participant = &self.options.name;
             tracing::warn!(%participant, "shutdown timeout: cannot advance the binding; a recent copy of the database would be accepted");
         }
-        self.lifecycle.stop(StopReason::Shutdown);
     }
 }

@@ -2,7 +2,6 @@
 //! branch.
 
 mod lock_holders;
-mod shared;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,28 +9,19 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use unanimo_core::participant::shared_commit_witness;
-use unanimo_core::{BUSY, Generation, Operation, Resolution, TransactionId};
+use unanimo_core::{BUSY, Operation, Resolution, TransactionId};
 
-pub(crate) use self::shared::{JournaledBranch, MAX_POLL_BACKOFF, POLL_INTERVAL};
 use super::any_resource_manager::AnyResourceManager;
 use super::restore::HoldRestorer;
-use super::shared_journal_client::{LOCKED, SharedJournalClient};
 use super::stuck::{Release, StuckBranches, StuckCall};
 use super::supervisor::{CallFailure, CallSupervisor, error_text, truncate_reason};
 use crate::lifecycle::Lifecycle;
-use crate::resource_error::OtherHolder;
-use crate::shared_journal::UNREGISTERED;
+use crate::resource_error::{LostPromise, OtherHolder};
 use crate::{Durable, Preparation, ResourceError, Settlement};
-
-/// Appended to the error for a missing promise, if the shared journal may have forgotten its commit (R7).
-const MAY_BE_COMMITTED: &str = "another process may have committed it and deleted its mark: check the service's data before you apply \
-                                it by hand";
 
 /// Makes the calls to the resource manager. Once the participant has stopped, the users of this type cancel running calls by dropping them.
 pub(crate) struct ResourceCalls {
     manager: Arc<dyn AnyResourceManager>,
-    shared: Option<Arc<SharedJournalClient>>,
     supervisor: Arc<CallSupervisor>,
     restorer: Arc<HoldRestorer>,
     stuck: Arc<StuckBranches>,
@@ -52,7 +42,7 @@ enum Interruption {
 
 /// The result of one call of `prepare`. With a shared journal, another process may have promised the branch unless the result is
 /// `Conclusive`.
-enum PrepareAttempt {
+pub(crate) enum PrepareAttempt {
     Conclusive(Resolution),
     /// A No that may have come before the resource manager's check for such a promise, as in an exhausted pool or after a panic.
     UncheckedNo {
@@ -67,7 +57,6 @@ enum PrepareAttempt {
 impl ResourceCalls {
     pub(crate) fn new(
         manager: Arc<dyn AnyResourceManager>,
-        shared: Option<Arc<SharedJournalClient>>,
         supervisor: &Arc<CallSupervisor>,
         restorer: &Arc<HoldRestorer>,
         stuck: &Arc<StuckBranches>,
@@ -76,7 +65,6 @@ impl ResourceCalls {
     ) -> Self {
         Self {
             manager,
-            shared,
             supervisor: Arc::clone(supervisor),
             restorer: Arc::clone(restorer),
             stuck: Arc::clone(stuck),
@@ -84,11 +72,6 @@ impl ResourceCalls {
             redo_bytes,
             lacks_prepared: AtomicBool::new(false),
         }
-    }
-
-    /// The journal in the database. None for a participant with a data folder.
-    pub(crate) fn shared(&self) -> Option<&Arc<SharedJournalClient>> {
-        self.shared.as_ref()
     }
 
     /// Calls `prepare`. None if the participant stops, which leaves the result unknown.
@@ -106,7 +89,11 @@ impl ResourceCalls {
     }
 
     /// As [`prepare`](Self::prepare), and also returns whether a No is conclusive.
-    async fn try_prepare(&self, transaction: TransactionId, operation: &Operation) -> Option<PrepareAttempt> {
+    pub(crate) async fn try_prepare(
+        &self,
+        transaction: TransactionId,
+        operation: &Operation,
+    ) -> Option<PrepareAttempt> {
         // Inside an async block, so that a panic before the first await is caught as well.
         let call = async {
             match self.manager.prepare(transaction, operation.to_shared()).await {
@@ -159,9 +146,6 @@ impl ResourceCalls {
         redo: &Bytes,
         operation: &Operation,
     ) -> Option<Resolution> {
-        if redo == LOCKED {
-            return Box::pin(self.join_after_reads(transaction, operation)).await;
-        }
         let (redo, operation) = (redo.clone(), operation.to_shared());
         let call = async {
             match self.manager.extend(transaction, redo, operation).await {
@@ -226,21 +210,30 @@ impl ResourceCalls {
     pub(crate) async fn commit(&self, transaction: TransactionId, redo: &Bytes) -> Option<Durable> {
         let call = || self.manager.commit(transaction, redo.clone());
         let committed = self.apply_decision(transaction, StuckCall::Commit, Some(redo), call);
-        let durable = committed.await.ok()?;
-        // The acknowledgement carries a position of the shared journal, which only a later `sync` returns.
-        Some(if self.shared.is_some() {
-            Durable::AfterSync
-        } else {
-            durable
-        })
+        committed.await.ok()
     }
 
-    /// The current generation of the shared journal. Zero with a data folder.
-    pub(crate) fn generation(&self) -> Generation {
-        self.shared
-            .as_ref()
-            .map(|shared| shared.generation())
-            .unwrap_or_default()
+    /// As [`commit`](Self::commit). If the promise is lost, `explain` completes the error that the operator sees.
+    pub(crate) async fn commit_explained<F: Future<Output = String> + Send>(
+        &self,
+        transaction: TransactionId,
+        redo: &Bytes,
+        explain: impl Fn(String) -> F + Sync,
+    ) -> Option<Durable> {
+        let explain = &explain;
+        let call = || -> BoxFuture<'_, _> {
+            Box::pin(async move {
+                match self.manager.commit(transaction, redo.clone()).await {
+                    Err(ResourceError::Failed { source }) if source.is::<LostPromise>() => {
+                        let error = error_text(&*source);
+                        Err(ResourceError::promise_lost(explain(error).await))
+                    }
+                    committed => committed,
+                }
+            })
+        };
+        let committed = self.apply_decision(transaction, StuckCall::Commit, Some(redo), call);
+        committed.await.ok()
     }
 
     /// Calls the resource manager's `sync` until it succeeds. None if the participant stops.
@@ -360,24 +353,7 @@ impl ResourceCalls {
                 self.stuck.record_failed_attempt(transaction, what, error);
                 self.supervisor.wait(delay).await.ok_or(Interruption::Stopping)
             }
-            CallFailure::PromiseLost(mut error) => {
-                if let (StuckCall::Commit, Some(shared)) = (what, &self.shared) {
-                    let is_closed = || shared.is_closed(transaction);
-                    // The lookup updates the watermark: another process may have closed the transaction since the last heartbeat.
-                    let is_known = is_closed()
-                        || self
-                            .try_find(shared, transaction)
-                            .await
-                            .ok_or(Interruption::Stopping)?
-                            .is_some();
-                    if is_closed() {
-                        error = format!("{error}; the transaction is closed, so {MAY_BE_COMMITTED}");
-                    } else if !is_known {
-                        error = format!("{error}; if the transaction is closed, {MAY_BE_COMMITTED}");
-                    }
-                }
-                self.wait_for_operator(transaction, what, error).await
-            }
+            CallFailure::PromiseLost(error) => self.wait_for_operator(transaction, what, error).await,
             CallFailure::Failed(failure) => {
                 let error = error_text(&*failure);
                 if self.has_lost_promise(transaction, redo).await {
@@ -445,19 +421,11 @@ impl ResourceCalls {
             }
             match what {
                 StuckCall::Abort => self.manager.abort(transaction, Some(redo)).await,
-                StuckCall::Commit | StuckCall::Restore => {
-                    let generation = self.generation();
-                    match (self.manager.commit(transaction, redo).await?, &self.shared) {
-                        (_, Some(shared)) => {
-                            let witness = shared_commit_witness(generation, shared.sync().await?);
-                            witness
-                                .map(drop)
-                                .ok_or_else(|| ResourceError::unavailable(UNREGISTERED))
-                        }
-                        (Durable::Already, None) => Ok(()),
-                        (Durable::AfterSync, None) => self.manager.sync().await,
-                    }
-                }
+                StuckCall::Commit | StuckCall::Restore => match self.manager.commit(transaction, redo).await?
+                {
+                    Durable::Already => Ok(()),
+                    Durable::AfterSync => self.manager.sync().await,
+                },
             }
         };
         match self.supervisor.attempt(transaction, what.name(), call).await {

@@ -31,10 +31,10 @@ const REASON_BYTES: usize = 1024;
 const ERROR_BYTES: usize = 8 * 1024;
 
 /// The error of a resource manager.
-pub(super) type BoxError = Box<dyn Error + Send + Sync>;
+pub(crate) type BoxError = Box<dyn Error + Send + Sync>;
 
 /// Why a call to the resource manager failed.
-pub(super) enum CallFailure {
+pub(crate) enum CallFailure {
     /// Temporary: a retry may succeed.
     Unavailable(String),
     /// The call panicked. A retry may succeed.
@@ -63,8 +63,8 @@ pub(crate) struct CallSupervisor {
     panics: FailureLog,
     jitter: Arc<Jitter>,
     max_backoff: Duration,
-    store: Arc<Store>,
-    disk_executor: DiskExecutor,
+    /// Keeps failures for the next start. None without a data folder, where a start recovers no branches.
+    store: Option<(Arc<Store>, DiskExecutor)>,
 }
 
 impl CallSupervisor {
@@ -73,8 +73,7 @@ impl CallSupervisor {
         counters: &Arc<Counters>,
         jitter: &Arc<Jitter>,
         max_backoff: Duration,
-        store: &Arc<Store>,
-        disk_executor: DiskExecutor,
+        store: Option<(Arc<Store>, DiskExecutor)>,
     ) -> Self {
         Self {
             lifecycle: Arc::clone(lifecycle),
@@ -83,8 +82,7 @@ impl CallSupervisor {
             panics: FailureLog::default(),
             jitter: Arc::clone(jitter),
             max_backoff,
-            store: Arc::clone(store),
-            disk_executor,
+            store,
         }
     }
 
@@ -144,8 +142,10 @@ impl CallSupervisor {
 
     /// Records failures of branches from earlier generations, so that each branch stops the participant once, and not at every start.
     pub(super) async fn record_failures(&self, failures: Vec<(TransactionId, String)>) {
-        let store = Arc::clone(&self.store);
-        let noted = run_blocking(self.disk_executor, move || {
+        let Some((store, disk_executor)) = self.store.clone() else {
+            return;
+        };
+        let noted = run_blocking(disk_executor, move || {
             let failures = failures.into_iter();
             store.record_failures(failures.map(|(transaction, error)| (transaction, truncate_reason(error))))
         });
@@ -156,9 +156,10 @@ impl CallSupervisor {
 
     /// Removes the record of a resolved failure, so that the branch's next failure counts as its first, and stops the start.
     pub(super) async fn remove_failure(&self, transaction: TransactionId) {
-        let store = Arc::clone(&self.store);
-        if let Err(error) = run_blocking(self.disk_executor, move || store.remove_failure(transaction)).await
-        {
+        let Some((store, disk_executor)) = self.store.clone() else {
+            return;
+        };
+        if let Err(error) = run_blocking(disk_executor, move || store.remove_failure(transaction)).await {
             tracing::warn!(%transaction, %error, "cannot remove the record of an earlier failure");
         }
     }
@@ -173,7 +174,7 @@ impl CallSupervisor {
     }
 
     /// Converts a failure into the reason for a No. After a storage failure, stops the participant and returns None.
-    pub(super) fn reason_if_survivable(&self, failure: CallFailure) -> Option<String> {
+    pub(crate) fn reason_if_survivable(&self, failure: CallFailure) -> Option<String> {
         match failure {
             // The same operation may succeed later.
             CallFailure::Unavailable(error) => Some(format!("{BUSY} {error}")),
@@ -190,7 +191,7 @@ impl CallSupervisor {
     }
 
     /// Makes one call. A panic of the resource manager counts as an error of this call, and does not affect other transactions.
-    pub(super) async fn attempt<T>(
+    pub(crate) async fn attempt<T>(
         &self,
         transaction: impl std::fmt::Display,
         what: &'static str,
@@ -238,7 +239,7 @@ pub(super) fn error_text(error: &(dyn Error + 'static)) -> String {
     truncate(error_chain(error), ERROR_BYTES)
 }
 
-pub(super) fn truncate_reason(reason: String) -> String {
+pub(crate) fn truncate_reason(reason: String) -> String {
     truncate(reason, REASON_BYTES)
 }
 

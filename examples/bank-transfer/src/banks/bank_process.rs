@@ -128,7 +128,7 @@ pub async fn run_on(
     );
     if config.shares_journal {
         // Like `ParticipantOptions::without_folder`: the journal is in the database.
-        options.data = PathBuf::new();
+        options.data = None;
     }
     if let Some(url) = &config.mariadb {
         let bank = MariaDbBank::connect(url, &options).await?;

@@ -9,12 +9,12 @@ use crate::ParticipantOptions;
 use crate::branch::dependencies::Dependencies;
 use crate::branch::entry::{Entry, Requester};
 use crate::error::Refusal;
+use crate::journal::Journal;
 use crate::lifecycle::Lifecycle;
-use crate::storage::Store;
 
 pub(super) struct AdmissionControl {
     options: Arc<ParticipantOptions>,
-    store: Arc<Store>,
+    journal: Arc<dyn Journal>,
     lifecycle: Arc<Lifecycle>,
 }
 
@@ -22,7 +22,7 @@ impl AdmissionControl {
     pub(super) fn new(dependencies: &Dependencies) -> Self {
         Self {
             options: Arc::clone(&dependencies.options),
-            store: Arc::clone(&dependencies.store),
+            journal: Arc::clone(&dependencies.journal),
             lifecycle: Arc::clone(&dependencies.lifecycle),
         }
     }
@@ -47,7 +47,7 @@ impl AdmissionControl {
             return Ok(false);
         }
         let limit = self.options.unremembered;
-        if self.store.awaiting_table() >= limit {
+        if self.journal.unstored() >= limit {
             let what = "finished branches await the branch table";
             return Err(Refusal::Overloaded { what, limit });
         }
@@ -63,10 +63,7 @@ impl AdmissionControl {
         if has_operation {
             self.lifecycle.admit_operation()?;
         }
-        if let Some(limit) = self.store.queue_limit_exceeded() {
-            let what = "bytes are queued for the journal";
-            return Err(Refusal::Overloaded { what, limit });
-        }
+        self.journal.check_capacity()?;
         in_flight.reserve()?;
         Ok(true)
     }

@@ -3,28 +3,25 @@
 use std::sync::Arc;
 
 use tokio::time::Instant;
-use unanimo_core::participant::{Watermark, WithheldVote, check_shared_vote, vote_witness};
+use unanimo_core::participant::{WithheldVote, vote_witness};
 use unanimo_core::table::Witness;
 use unanimo_core::{
-    BranchEffect, BranchEffects, BranchInput, JoinAnswer, Operation, ParticipantId, Position, Record,
-    Resolution, Timestamp, TransactionId, Violation, Vote,
+    BranchEffect, BranchEffects, BranchInput, JoinAnswer, Operation, ParticipantId, PrepareRequest, Record,
+    Timestamp, TransactionId, Violation, Vote,
 };
 use unanimo_proto::PrepareVote;
 
 use crate::branch::dependencies::Dependencies;
 use crate::branch::entry::{Acknowledgement, Entry, Requester, ResourceCall};
 use crate::branch::in_doubt::BranchesInDoubt;
-use crate::branch::positions::JournalPositions;
 use crate::error::Refusal;
-use crate::resource_manager::{PendingCommit, PendingSync, ResourceCalls, with_branch_deadline};
+use crate::journal::Journal;
+use crate::resource_manager::{PendingCommit, PendingSync, with_branch_deadline};
 use crate::statistics::Counters;
-use crate::storage::Store;
 use crate::{Bytes, Durable, StopReason};
 
 pub(super) struct EffectRunner {
-    store: Arc<Store>,
-    positions: JournalPositions,
-    calls: Arc<ResourceCalls>,
+    journal: Arc<dyn Journal>,
     pending_sync: Arc<PendingSync>,
     in_doubt: Arc<BranchesInDoubt>,
     participant: ParticipantId,
@@ -34,9 +31,7 @@ pub(super) struct EffectRunner {
 impl EffectRunner {
     pub(super) fn new(dependencies: &Dependencies) -> Self {
         Self {
-            store: Arc::clone(&dependencies.store),
-            positions: JournalPositions::new(dependencies),
-            calls: Arc::clone(&dependencies.calls),
+            journal: Arc::clone(&dependencies.journal),
             pending_sync: Arc::clone(&dependencies.pending_sync),
             in_doubt: Arc::clone(&dependencies.in_doubt),
             participant: dependencies.options.name.clone(),
@@ -56,7 +51,7 @@ impl EffectRunner {
         for effect in effects {
             let written = match &effect {
                 BranchEffect::Record(record) => self.record(entry, record),
-                BranchEffect::RecordUnforced(record) => self.store.record_tombstone(record),
+                BranchEffect::RecordUnforced(record) => self.journal.append_tombstone(record),
                 _ => Ok(()),
             };
             if let Err(reason) = written {
@@ -86,7 +81,7 @@ impl EffectRunner {
                     requester = requester.answer_join(answer);
                 }
                 BranchEffect::Commit { redo } => entry.next_call = Some(self.commit_call(tx, redo)),
-                BranchEffect::Abort { redo } => entry.next_call = Some(self.abort_call(tx, redo)),
+                BranchEffect::Abort { redo } => entry.next_call = Some(self.abort_call(entry, redo)),
                 BranchEffect::Record(_) | BranchEffect::RecordUnforced(_) => {}
                 BranchEffect::Vote(vote) => requester = self.answer_votes(entry, vote, requester),
                 BranchEffect::Answer(vote) => {
@@ -123,70 +118,55 @@ impl EffectRunner {
 
     /// The call that runs the operation of a one-shot transaction, and votes.
     fn prepare_call(&self, entry: &Entry, operation: Operation, now: Timestamp) -> ResourceCall {
-        let (tx, calls) = (entry.branch.transaction(), Arc::clone(&self.calls));
-        if let (Some(shared), Some(request)) = (self.calls.shared(), entry.branch.voting_on()) {
-            let (shared, request) = (Arc::clone(shared), request.clone());
-            return operation_call(entry, now, async move {
-                let promised = calls.prepare_and_promise(&shared, tx, &operation, request);
-                Some(BranchInput::Resolved(promised.await?))
-            });
-        }
+        let (tx, journal) = (entry.branch.transaction(), Arc::clone(&self.journal));
+        let request = vote_request(entry);
         operation_call(entry, now, async move {
-            let resolution = match calls.prepare(tx, &operation).await? {
-                // Votes in the same call, which saves one step of the state machine.
-                Resolution::Yes { redo } => calls.vote(tx, redo).await?,
-                without_holds => without_holds,
-            };
+            let resolution = journal.prepare(tx, operation, request).await?;
             Some(BranchInput::Resolved(resolution))
         })
     }
 
     fn join_call(&self, entry: &Entry, operation: Operation, now: Timestamp) -> ResourceCall {
-        let (tx, calls) = (entry.branch.transaction(), Arc::clone(&self.calls));
+        let (tx, journal) = (entry.branch.transaction(), Arc::clone(&self.journal));
         operation_call(entry, now, async move {
-            let resolution = calls.join(tx, &operation).await?;
+            let resolution = journal.join(tx, operation).await?;
             Some(BranchInput::Resolved(resolution))
         })
     }
 
     fn extend_call(&self, entry: &Entry, redo: Bytes, operation: Operation, now: Timestamp) -> ResourceCall {
-        let (tx, calls) = (entry.branch.transaction(), Arc::clone(&self.calls));
+        let (tx, journal) = (entry.branch.transaction(), Arc::clone(&self.journal));
         operation_call(entry, now, async move {
-            let resolution = calls.extend(tx, &redo, &operation).await?;
+            let resolution = journal.extend(tx, redo, operation).await?;
             Some(BranchInput::Resolved(resolution))
         })
     }
 
     /// The call that votes on the joined work of an interactive transaction.
     fn vote_call(&self, entry: &Entry, redo: Bytes) -> ResourceCall {
-        let (tx, calls) = (entry.branch.transaction(), Arc::clone(&self.calls));
-        if let (Some(shared), Some(request)) = (self.calls.shared(), entry.branch.voting_on()) {
-            let (shared, request) = (Arc::clone(shared), request.clone());
-            return Box::pin(async move {
-                let promised = calls.promise(&shared, tx, redo, request);
-                Some(BranchInput::Resolved(promised.await?))
-            });
-        }
+        let (tx, journal) = (entry.branch.transaction(), Arc::clone(&self.journal));
+        let request = vote_request(entry);
         Box::pin(async move {
-            let resolution = calls.vote(tx, redo).await?;
+            let resolution = journal.vote(tx, redo, request).await?;
             Some(BranchInput::Resolved(resolution))
         })
     }
 
-    fn abort_call(&self, transaction: TransactionId, redo: Bytes) -> ResourceCall {
-        let calls = Arc::clone(&self.calls);
+    fn abort_call(&self, entry: &Entry, redo: Bytes) -> ResourceCall {
+        let (tx, journal) = (entry.branch.transaction(), Arc::clone(&self.journal));
+        let holds = entry.holds(redo);
         Box::pin(async move {
-            calls.abort(transaction, Some(redo)).await?;
+            journal.abort(tx, holds).await?;
             Some(BranchInput::Applied)
         })
     }
 
     /// The call that commits a branch. If the commit needs a `sync`, the branch gets its next input from the syncer.
     pub(super) fn commit_call(&self, transaction: TransactionId, redo: Bytes) -> ResourceCall {
-        let (calls, pending_sync) = (Arc::clone(&self.calls), Arc::clone(&self.pending_sync));
+        let (journal, pending_sync) = (Arc::clone(&self.journal), Arc::clone(&self.pending_sync));
         Box::pin(async move {
-            let generation = calls.generation();
-            match calls.commit(transaction, &redo).await? {
+            let generation = journal.start().generation;
+            match journal.commit(transaction, redo).await? {
                 Durable::Already => Some(BranchInput::Applied),
                 Durable::AfterSync => {
                     pending_sync.add(PendingCommit {
@@ -207,12 +187,9 @@ impl EffectRunner {
     }
 
     fn record(&self, entry: &mut Entry, record: &Record) -> Result<(), StopReason> {
-        let sequence = self.store.record(entry.branch.transaction(), record)?;
+        let written_at = self.journal.append(entry.branch.transaction(), record)?;
         if matches!(record, Record::Prepared(..)) {
-            entry.promised_at = Some(Witness {
-                position: Position(sequence.get()),
-                ..self.positions.start()
-            });
+            entry.promised_at = Some(written_at);
         }
         Ok(())
     }
@@ -235,19 +212,16 @@ impl EffectRunner {
     }
 
     fn answer(&self, entry: &Entry, vote: Vote) -> Result<PrepareVote, Refusal> {
-        if let Some(shared) = self.calls.shared() {
-            let closed = Watermark::new(shared.closed());
-            match check_shared_vote(&entry.branch, &vote, closed, entry.promised_to, shared.identity()) {
-                Ok(()) => {}
-                Err(WithheldVote::Closed) => {
-                    self.counters.expired.increment();
-                    return Err(Refusal::Expired);
-                }
-                // When the coordinator retries, the lookup for that message queries the other processes.
-                Err(WithheldVote::Inherited) => return Err(Refusal::ClusterReplaced),
+        match self.journal.check_vote(&entry.branch, &vote, entry.promised_to) {
+            Ok(()) => {}
+            Err(WithheldVote::Closed) => {
+                self.counters.expired.increment();
+                return Err(Refusal::Expired);
             }
+            // When the coordinator retries, the lookup for that message queries the other processes.
+            Err(WithheldVote::Inherited) => return Err(Refusal::ClusterReplaced),
         }
-        let start = self.positions.start();
+        let start = self.journal.start();
         let promised_at = entry.promised_at.unwrap_or(start);
         let start = Witness {
             generation: promised_at.generation,
@@ -272,6 +246,14 @@ impl EffectRunner {
              read; see docs/operations/runbook.md, \"Alarms\""
         );
     }
+}
+
+/// The Prepare for which a branch has requested a vote.
+fn vote_request(entry: &Entry) -> PrepareRequest {
+    let Some(request) = entry.branch.voting_on() else {
+        unreachable!("only a preparing branch requests a vote");
+    };
+    request.clone()
 }
 
 /// The call that runs an operation, with its branch's deadline in scope.

@@ -1,30 +1,18 @@
-//! The branches of this process as a cache of the shared journal: which entries may be stale, and how a lookup updates them.
+//! Applies the results of lookups to the branches of this process. [`CachedBranch`] decides which of them may be replaced.
 
 use std::sync::Arc;
 
-use unanimo_core::participant::{is_inherited, may_contradict_peer};
-use unanimo_core::{
-    Branch, BranchInput, BranchPhase, Finish, PrepareRequest, SharedPromise, Timestamp, TransactionId,
-};
+use unanimo_core::participant::{CachedBranch, JournaledBranch, Replacement, is_superseded};
+use unanimo_core::{Branch, BranchInput, Finish, PrepareRequest, SharedPromise, Timestamp, TransactionId};
 
 use crate::branch::entry::{Entry, Requester};
 use crate::branch::registry::Branches;
-use crate::resource_manager::SharedJournalClient;
+use crate::journal::SharedJournalClient;
 
 #[derive(Clone)]
 pub(super) struct LocalBranches {
     branches: Arc<Branches>,
     shared: Arc<SharedJournalClient>,
-}
-
-/// The result of updating the local entry of a branch after a read of the shared journal.
-#[derive(PartialEq, Eq)]
-pub(super) enum Replacement {
-    Done,
-    /// The entry stays, because it is newer than the state read.
-    Stale,
-    /// The entry stays, because this process still works on the branch. The local branch may vote No although the journal has a promise.
-    Unresolved,
 }
 
 impl LocalBranches {
@@ -37,12 +25,7 @@ impl LocalBranches {
 
     /// Whether the shared journal has to be read before a coordinator's message.
     pub(super) fn needs_lookup(&self, entry: &Entry, input: &BranchInput, now: Timestamp) -> bool {
-        let is_vote = matches!(input, BranchInput::Prepare(_));
-        match entry.branch.phase() {
-            BranchPhase::Finished(Finish::Committed { .. }) => !is_vote && !self.is_synced(entry),
-            BranchPhase::Prepared(_) => is_vote && self.is_outdated(entry),
-            _ => may_contradict_peer(&entry.branch, input, now),
-        }
+        self.cached(entry).needs_lookup(input, now)
     }
 
     /// Applies the watermark of the last lookup, because another process may have closed ids since the last heartbeat.
@@ -71,20 +54,18 @@ impl LocalBranches {
         });
     }
 
-    /// Rolls back joined work that can never be promised. Its row locks could block the decision for another process's reservation.
-    pub(super) fn release_joined_work(&self, transaction: TransactionId) {
-        if self.has_branch(transaction, |branch| branch.join_deadline().is_some()) {
+    /// Rolls back joined work that can never be promised.
+    pub(super) fn release_superseded(&self, transaction: TransactionId, found: &JournaledBranch) {
+        if self.has_branch(transaction, |branch| is_superseded(branch, found)) {
             self.branches
                 .step(transaction, BranchInput::Superseded, Requester::Internal);
         }
     }
 
-    /// Whether this process's work determines the answer, given that no process has promised the transaction.
-    pub(super) fn answers_from_own_work(&self, transaction: TransactionId, input: &BranchInput) -> bool {
-        self.has_branch(transaction, |branch| match input {
-            BranchInput::Prepare(_) => is_unresolved(branch.phase()),
-            // Work in any other phase ends soon, and its lock may hide a lost promise.
-            _ => matches!(branch.phase(), BranchPhase::Joined { .. }),
+    /// A copy of the branch in memory.
+    pub(super) fn branch(&self, transaction: TransactionId) -> Branch {
+        self.branches.inspect(transaction, |known| {
+            known.map_or(Branch::unknown(transaction), |known| known.branch.clone())
         })
     }
 
@@ -114,50 +95,20 @@ impl LocalBranches {
         with: impl FnOnce(Option<Entry>) -> Option<Entry>,
     ) -> Replacement {
         let veto = |known: &Entry| {
-            (!self.is_hint(known)).then(|| match is_unresolved(known.branch.phase()) {
-                true => Replacement::Unresolved,
-                false => Replacement::Stale,
-            })
+            Some(self.cached(known).replacement()).filter(|found| *found != Replacement::Allowed)
         };
         let vetoed = self.branches.replace(transaction, veto, with);
-        vetoed.unwrap_or(Replacement::Done)
+        vetoed.unwrap_or(Replacement::Allowed)
     }
 
-    /// Whether the local entry is only a hint, because the shared journal may have a newer state.
-    fn is_hint(&self, entry: &Entry) -> bool {
-        match entry.branch.phase() {
-            BranchPhase::Unknown => true,
-            BranchPhase::Finished(Finish::Committed { .. }) => !self.is_synced(entry),
-            BranchPhase::Finished(_) => true,
-            BranchPhase::Prepared(_) => self.is_outdated(entry),
-            _ => false,
+    fn cached<'a>(&self, entry: &'a Entry) -> CachedBranch<'a> {
+        CachedBranch {
+            branch: &entry.branch,
+            promised_in: entry.promised_at.map(|witness| witness.generation),
+            promised_to: entry.promised_to,
+            synced_in: entry.synced_at.map(|witness| witness.generation),
+            generation: self.shared.generation(),
+            identity: self.shared.identity(),
         }
     }
-
-    /// Whether a promise has to be read again before a vote. A promise of an earlier generation may be missing from the database, and an
-    /// inherited one may have a decision that this process has not seen.
-    fn is_outdated(&self, entry: &Entry) -> bool {
-        let generation = entry.promised_at.map(|witness| witness.generation);
-        generation != Some(self.shared.generation())
-            || is_inherited(entry.promised_to, self.shared.identity())
-    }
-
-    /// Whether this process has synced the commit of a branch in the current generation. Otherwise the database may lack the commit.
-    fn is_synced(&self, entry: &Entry) -> bool {
-        entry
-            .synced_at
-            .is_some_and(|witness| witness.generation == self.shared.generation())
-    }
-}
-
-/// Whether this process works on a branch that it has not promised. Once the work has ended, the branch can take over a promise.
-fn is_unresolved(phase: &BranchPhase) -> bool {
-    matches!(
-        phase,
-        BranchPhase::Joining { .. }
-            | BranchPhase::Joined { .. }
-            | BranchPhase::Interrupted { .. }
-            | BranchPhase::Preparing(_)
-            | BranchPhase::Aborting { .. }
-    )
 }

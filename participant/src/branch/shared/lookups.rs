@@ -1,22 +1,24 @@
-//! Finds the source of the answer to a coordinator's message: the shared journal, another process, or the local branch.
+//! Finds the source of the answer to a coordinator's message: the shared journal, another process, or the local branch. [`route`]
+//! decides, and this module does the reads and calls.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::timeout;
-use unanimo_core::participant::{Backoff, is_inherited, shared_commit_witness};
+use unanimo_core::participant::{
+    Adoption, Backoff, JournaledBranch, Route, after_adoption, route, shared_commit_witness,
+};
 use unanimo_core::table::{ClusterIdentity, Witness};
-use unanimo_core::{Branch, BranchInput, Finish, Generation, RequestHash, SharedPromise, TransactionId};
+use unanimo_core::{Branch, BranchInput, SharedPromise, TransactionId};
 use unanimo_proto::PrepareVote;
 
-use super::local_branches::{LocalBranches, Replacement};
+use super::local_branches::LocalBranches;
 use crate::branch::dependencies::Dependencies;
 use crate::error::Refusal;
+use crate::journal::{DatabaseJournal, MAX_POLL_BACKOFF, POLL_INTERVAL, SharedJournalClient};
 use crate::peers::{PeerAnswer, UnappliedDecision};
-use crate::resource_manager::{
-    CallSupervisor, JournaledBranch, MAX_POLL_BACKOFF, POLL_INTERVAL, ResourceCalls, SharedJournalClient,
-};
+use crate::resource_manager::CallSupervisor;
 
 /// Maximum concurrent lookups for messages.
 const MAX_LOOKUPS: usize = 32;
@@ -39,7 +41,7 @@ pub(super) enum AnswerSource {
 pub(super) struct Lookups {
     local: LocalBranches,
     shared: Arc<SharedJournalClient>,
-    calls: Arc<ResourceCalls>,
+    journal: Arc<DatabaseJournal>,
     supervisor: Arc<CallSupervisor>,
     permits: Semaphore,
 }
@@ -75,13 +77,13 @@ impl MessageLookup<'_> {
 impl Lookups {
     pub(super) fn new(
         local: LocalBranches,
-        shared: &Arc<SharedJournalClient>,
+        journal: &Arc<DatabaseJournal>,
         dependencies: &Dependencies,
     ) -> Self {
         Self {
             local,
-            shared: Arc::clone(shared),
-            calls: Arc::clone(&dependencies.calls),
+            shared: Arc::clone(journal.client()),
+            journal: Arc::clone(journal),
             supervisor: Arc::clone(&dependencies.supervisor),
             permits: Semaphore::new(MAX_LOOKUPS),
         }
@@ -119,93 +121,52 @@ impl Lookups {
 
     async fn read<'a>(&'a self, lookup: &mut MessageLookup<'a>) -> Option<LookupStep> {
         let (transaction, generation) = (lookup.transaction, self.shared.generation());
-        let found = self.calls.find(&self.shared, transaction).await?;
+        let found = self.journal.find(transaction).await?;
         if matches!(found, JournaledBranch::Closed) {
             self.local.raise_watermark();
         }
-        if found.precludes_promise() {
-            self.local.release_joined_work(transaction);
-        }
-        let is_commit = matches!(lookup.input, BranchInput::Commit { .. });
-        Some(match found {
-            JournaledBranch::Unreadable => {
-                lookup.permit = None;
-                LookupStep::ReadAgainAfter(POLL_INTERVAL)
-            }
-            JournaledBranch::Held { by } => self.handle_holder(lookup, by).await,
-            JournaledBranch::Committed { request_hash } => {
-                self.handle_commit(lookup, request_hash, generation).await?
-            }
-            JournaledBranch::Promised(promise) => self.handle_promise(lookup, promise).await?,
-            // The coordinator commits only after a Yes, so the promise is lost. The resource manager reports the loss, and an operator has
-            // to intervene.
-            JournaledBranch::Unprepared(promise) if is_commit => self.handle_promise(lookup, promise).await?,
-            // The transaction was committed and forgotten (R7). Repeated work here would refuse the Commit as a violation.
-            JournaledBranch::Closed if is_commit => {
-                LookupStep::Answer(AnswerSource::Detached(Branch::unknown(transaction)))
-            }
-            JournaledBranch::Nothing | JournaledBranch::Unprepared(_) | JournaledBranch::Closed => {
-                self.local.forget_outdated(transaction);
-                LOCAL_BRANCH
-            }
-        })
+        self.local.release_superseded(transaction, &found);
+        Some(
+            match route(found, lookup.input, &self.local.branch(transaction)) {
+                Route::Local => LOCAL_BRANCH,
+                Route::DropPromise => {
+                    self.local.forget_outdated(transaction);
+                    LOCAL_BRANCH
+                }
+                Route::Detached(branch) => {
+                    self.local.forget_outdated(transaction);
+                    LookupStep::Answer(AnswerSource::Detached(branch))
+                }
+                Route::Refuse(committed) => {
+                    self.local.remember_committed(committed);
+                    LOCAL_BRANCH
+                }
+                Route::SyncCommit => {
+                    match shared_commit_witness(generation, self.journal.sync_commits().await?) {
+                        Some(witness) => LookupStep::Answer(AnswerSource::Journal(witness)),
+                        None => LookupStep::ReadAgainAfter(POLL_INTERVAL),
+                    }
+                }
+                Route::Adopt(promise) => self.handle_promise(lookup, promise).await?,
+                Route::Forward(holder) => self.forward(lookup, &holder).await,
+                Route::ReadAgain => {
+                    lookup.permit = None;
+                    LookupStep::ReadAgainAfter(POLL_INTERVAL)
+                }
+            },
+        )
     }
 
-    /// A process has unpromised work. `holder` is None if that process is this one, or dead.
-    async fn handle_holder(&self, lookup: &mut MessageLookup<'_>, holder: Option<String>) -> LookupStep {
-        let (transaction, input) = (lookup.transaction, lookup.input);
-        if self.local.answers_from_own_work(transaction, input) {
-            return LOCAL_BRANCH;
-        }
+    async fn forward(&self, lookup: &mut MessageLookup<'_>, holder: &str) -> LookupStep {
         lookup.permit = None;
-        let answer = match &holder {
-            Some(address) => {
-                self.calls
-                    .forward_to_holder(&self.shared, address, transaction, input)
-                    .await
-            }
-            None => None,
-        };
-        let is_own = holder.is_none() && self.local.has_branch(transaction, Branch::is_in_flight);
-        match answer {
+        let forwarded = self
+            .journal
+            .forward_to_holder(holder, lookup.transaction, lookup.input);
+        match forwarded.await {
             Some(PeerAnswer::Voted(vote)) => LookupStep::Answer(AnswerSource::Peer(vote)),
-            // The local branch also needs the Abort, to refuse a late Prepare (R4).
             Some(PeerAnswer::Acknowledged) => LOCAL_BRANCH,
-            None if is_own && matches!(input, BranchInput::Abort) => LOCAL_BRANCH,
-            // A dead holder keeps its lock until the database ends its session.
             None => LookupStep::ReadAgainAfter(POLL_INTERVAL),
         }
-    }
-
-    /// The journal had the commit of this request in `generation`.
-    async fn handle_commit(
-        &self,
-        lookup: &MessageLookup<'_>,
-        request_hash: RequestHash,
-        generation: Generation,
-    ) -> Option<LookupStep> {
-        let branch = Branch::finished(lookup.transaction, Finish::Committed { request_hash });
-        Some(match lookup.input {
-            // The local entry cannot vote: another message may evict the entry, or begin a branch, before this message reaches the entry.
-            BranchInput::Prepare(_) => {
-                self.local.forget_outdated(lookup.transaction);
-                LookupStep::Answer(AnswerSource::Detached(branch))
-            }
-            // Answered here and not by the branch, because this process may be running the operation again.
-            BranchInput::Commit { request_hash: asked } if *asked == request_hash => {
-                // The committing process may have died before it synced the commit.
-                let synced = self.calls.sync_shared(&self.shared).await?;
-                match shared_commit_witness(generation, synced) {
-                    Some(witness) => LookupStep::Answer(AnswerSource::Journal(witness)),
-                    None => LookupStep::ReadAgainAfter(POLL_INTERVAL),
-                }
-            }
-            // The branch refuses any other decision as a violation (R9).
-            _ => {
-                self.local.remember_committed(branch);
-                LOCAL_BRANCH
-            }
-        })
     }
 
     async fn handle_promise<'a>(
@@ -214,14 +175,15 @@ impl Lookups {
         mut promise: SharedPromise,
     ) -> Option<LookupStep> {
         promise.identity = lookup.cleared_for.or(promise.identity);
-        let needs_peers = matches!(lookup.input, BranchInput::Prepare(_))
-            && is_inherited(promise.identity, self.shared.identity());
-        Some(match self.local.adopt(lookup.transaction, promise) {
-            // The branch can take over the promise once this process's call to the resource manager has returned.
-            Replacement::Unresolved => lookup.back_off(),
-            Replacement::Done if needs_peers => self.ask_peers(lookup).await?,
-            Replacement::Done | Replacement::Stale => LOCAL_BRANCH,
-        })
+        let (promised_to, current) = (promise.identity, self.shared.identity());
+        let replacement = self.local.adopt(lookup.transaction, promise);
+        Some(
+            match after_adoption(replacement, lookup.input, promised_to, current) {
+                Adoption::Local => LOCAL_BRANCH,
+                Adoption::BackOff => lookup.back_off(),
+                Adoption::AskPeers => self.ask_peers(lookup).await?,
+            },
+        )
     }
 
     /// Asks all other processes about an inherited promise. If one is applying the lost cluster's decision, relays its vote.

@@ -15,10 +15,6 @@ use crate::peers::Peers;
 use crate::shared_journal::{SharedJournal, SharedState};
 use crate::{ParticipantOptions, ResourceError};
 
-/// Placeholder redo of a branch whose joined operations were all read-only. The shared journal keeps the transaction locked, and the
-/// resource manager holds nothing.
-pub(super) const LOCKED: &[u8] = b"\0unanimo-participant locked";
-
 /// The shared journal, and the progress of this process in it.
 pub(crate) struct SharedJournalClient {
     pub(crate) journal: Arc<dyn SharedJournal>,

@@ -1,28 +1,28 @@
-//! Calls to the journal that the processes of a participant share in the database of their service.
-//!
-//! A repeated operation may fail because of its own committed effects. So a branch votes No or ReadOnly only after the journal has been
-//! read, however long that takes: a cluster that replaces a lost one takes these votes as proof that the member has not committed.
+//! Runs the work of a branch up to its promise in the shared journal, and reads the journal. [`JournaledBranch`] draws the conclusions from
+//! each read.
 
 use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::time::{sleep, timeout};
-use unanimo_core::participant::{Backoff, shared_commit_witness};
+use unanimo_core::participant::{Backoff, JournaledBranch, follow_holder};
 use unanimo_core::table::Witness;
 use unanimo_core::{
-    BUSY, BranchInput, Operation, PrepareRequest, Prepared, RequestHash, Resolution, SharedPromise,
-    Timestamp, TransactionId, Vote,
+    BUSY, BranchInput, Operation, PrepareRequest, Prepared, Resolution, SharedPromise, Timestamp,
+    TransactionId,
 };
-use unanimo_proto::PrepareVote;
 use unanimo_proto::storage::{decode_shared_promise, encode_shared_promise};
 
-use super::{PrepareAttempt, ResourceCalls};
+use super::{DatabaseJournal, SharedJournalClient};
 use crate::ResourceError;
 use crate::peers::PeerAnswer;
 use crate::resource_error::OtherHolder;
-use crate::resource_manager::shared_journal_client::{LOCKED, SharedJournalClient};
-use crate::resource_manager::supervisor::truncate_reason;
-use crate::shared_journal::{CLOSED, Lookup, Promise, SharedState};
+use crate::resource_manager::{PrepareAttempt, truncate_reason};
+use crate::shared_journal::{Lookup, Promise};
+
+/// Placeholder redo of a branch whose joined operations were all read-only. The shared journal keeps the transaction locked, and the
+/// resource manager holds nothing.
+const LOCKED: &[u8] = b"\0unanimo-participant locked";
 
 /// Poll interval while another process works on a transaction.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -33,74 +33,32 @@ pub(crate) const MAX_POLL_BACKOFF: Duration = Duration::from_millis(500);
 /// Interval of the lookups that detect the death of a holder while a message is forwarded to it.
 const HOLDER_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The state of a transaction in the shared journal.
-pub(crate) enum JournaledBranch {
-    Nothing,
-    /// The transaction is closed. If it was committed, the journal has forgotten that.
-    Closed,
-    /// A newer software version has promised the transaction, and has to finish it.
-    Unreadable,
-    Held {
-        by: Option<String>,
-    },
-    Promised(SharedPromise),
-    Committed {
-        request_hash: RequestHash,
-    },
-    /// The record exists, but the database has no prepared work for it: the branch never voted Yes, or its promise is lost.
-    Unprepared(SharedPromise),
-}
-
-impl JournaledBranch {
-    /// Whether the journal would refuse a new promise.
-    pub(crate) fn precludes_promise(&self) -> bool {
-        match self {
-            Self::Promised(_) | Self::Unreadable | Self::Committed { .. } | Self::Closed => true,
-            Self::Nothing | Self::Held { .. } | Self::Unprepared(_) => false,
-        }
-    }
-
-    /// The branch's resolution, if any process has promised, committed or closed the transaction.
-    fn into_resolution(self) -> Option<Resolution> {
-        match self {
-            Self::Promised(promise) => Some(Resolution::Promised(Box::new(promise))),
-            Self::Committed { request_hash } => Some(Resolution::Committed { request_hash }),
-            Self::Closed => Some(Resolution::No {
-                reason: CLOSED.to_owned(),
-            }),
-            Self::Nothing | Self::Unreadable | Self::Held { .. } | Self::Unprepared(_) => None,
-        }
-    }
-}
-
-impl ResourceCalls {
+impl DatabaseJournal {
     /// Passes the operation of a one-shot transaction to the resource manager, and records the promise. None if the participant stops.
-    pub(crate) async fn prepare_and_promise(
+    pub(super) async fn prepare_and_promise(
         &self,
-        shared: &SharedJournalClient,
         transaction: TransactionId,
         operation: &Operation,
         request: PrepareRequest,
     ) -> Option<Resolution> {
         let mut backoff = Backoff::new(POLL_INTERVAL, MAX_POLL_BACKOFF);
         loop {
-            let reason = match self.try_prepare(transaction, operation).await? {
+            let reason = match self.calls.try_prepare(transaction, operation).await? {
                 PrepareAttempt::Conclusive(Resolution::Yes { redo }) => {
-                    return self.promise(shared, transaction, redo, request).await;
+                    return self.promise(transaction, redo, request).await;
                 }
                 PrepareAttempt::Conclusive(without_holds) => return Some(without_holds),
                 PrepareAttempt::UncheckedNo { reason } => {
                     let reason = truncate_reason(reason);
-                    let found =
-                        Box::pin(self.find_after_holder(shared, transaction, request.deadline)).await?;
+                    let found = Box::pin(self.find_after_holder(transaction, request.deadline)).await?;
                     return Some(found.into_resolution().unwrap_or(Resolution::No { reason }));
                 }
                 PrepareAttempt::Retryable { reason } => reason,
             };
-            if let Some(resolution) = self.ask_holder(shared, transaction, &request).await? {
+            if let Some(resolution) = self.ask_holder(transaction, &request).await? {
                 return Some(resolution);
             }
-            let remaining = request.deadline.since(shared.clock.now());
+            let remaining = request.deadline.since(self.shared.clock.now());
             if remaining.is_zero() {
                 let reason = match reason.starts_with(BUSY) {
                     true => truncate_reason(reason),
@@ -116,51 +74,44 @@ impl ResourceCalls {
     /// another has refused. `Some(None)` if the vote is still unknown.
     async fn ask_holder(
         &self,
-        shared: &SharedJournalClient,
         transaction: TransactionId,
         request: &PrepareRequest,
     ) -> Option<Option<Resolution>> {
-        let address = match self.find_readable(shared, transaction).await? {
+        let address = match self.find_readable(transaction).await? {
             JournaledBranch::Held { by: Some(address) } => address,
             found => return Some(found.into_resolution()),
         };
         // Includes the operation, because a process that has replaced the holder would vote No without it.
         let asked = BranchInput::Prepare(request.clone());
-        let within = request.deadline.since(shared.clock.now()).max(POLL_INTERVAL);
-        let asking = Box::pin(self.forward_to_holder(shared, &address, transaction, &asked));
+        let within = request.deadline.since(self.shared.clock.now()).max(POLL_INTERVAL);
+        let asking = Box::pin(self.forward_to_holder(&address, transaction, &asked));
         let answer = timeout(within, asking).await.ok().flatten();
-        Some(match answer {
-            Some(PeerAnswer::Voted(PrepareVote {
-                vote: Vote::No { reason },
-                ..
-            })) => Some(Resolution::No { reason }),
-            Some(PeerAnswer::Voted(PrepareVote {
-                vote: Vote::ReadOnly, ..
-            })) => Some(Resolution::ReadOnly),
-            // The holder has promised the branch, or may have promised it.
-            Some(PeerAnswer::Voted(PrepareVote { vote: Vote::Yes, .. }) | PeerAnswer::Acknowledged)
-            | None => self.find_readable(shared, transaction).await?.into_resolution(),
-        })
+        if let Some(PeerAnswer::Voted(voted)) = answer
+            && let Some(resolution) = follow_holder(voted.vote)
+        {
+            return Some(Some(resolution));
+        }
+        // The holder has promised the branch, or may have promised it.
+        Some(self.find_readable(transaction).await?.into_resolution())
     }
 
     /// Forwards a message to the process that holds the branch. None if the call fails, if that process loses the branch without
     /// answering, or if the participant stops.
     pub(crate) async fn forward_to_holder(
         &self,
-        shared: &SharedJournalClient,
         address: &str,
         transaction: TransactionId,
         input: &BranchInput,
     ) -> Option<PeerAnswer> {
         // A holder with this process's address is its dead predecessor, and the call would recurse.
-        if address == shared.address {
+        if address == self.shared.address {
             return None;
         }
         // TCP keep-alive does not detect a paused holder, because its kernel answers the probes.
         let released = async {
             loop {
                 sleep(HOLDER_CHECK_INTERVAL).await;
-                match self.try_find(shared, transaction).await? {
+                match self.try_find(transaction).await? {
                     Some(JournaledBranch::Held { by: Some(holder) }) if holder == address => {}
                     None => {}
                     Some(_) => break,
@@ -172,37 +123,44 @@ impl ResourceCalls {
         };
         tokio::select! {
             biased;
-            answer = shared.peers.forward(address, transaction, input) => answer,
+            answer = self.shared.peers.forward(address, transaction, input) => answer,
             _ = released => None,
-            () = shared.grace_period_ended(&self.lifecycle) => None,
+            () = self.shared.grace_period_ended(&self.lifecycle) => None,
         }
     }
 
     /// Passes the first operation of an interactive transaction to the resource manager. None if the participant stops.
-    pub(crate) async fn join(&self, transaction: TransactionId, operation: &Operation) -> Option<Resolution> {
-        let joined = self.prepare(transaction, operation).await?;
-        match (&self.shared, &joined) {
-            (Some(shared), Resolution::ReadOnly) => Box::pin(self.lock(shared, transaction)).await,
-            _ => Some(joined),
-        }
-    }
-
-    /// As [`join`](Self::join), for a transaction whose earlier operations were all read-only. Releases its lock first.
-    pub(super) async fn join_after_reads(
+    pub(super) async fn join_and_lock(
         &self,
         transaction: TransactionId,
         operation: &Operation,
     ) -> Option<Resolution> {
+        match self.calls.prepare(transaction, operation).await? {
+            Resolution::ReadOnly => Box::pin(self.lock(transaction)).await,
+            joined => Some(joined),
+        }
+    }
+
+    /// Passes a further operation to the resource manager. If the earlier ones were all read-only, it releases their lock first.
+    pub(super) async fn extend_joined(
+        &self,
+        transaction: TransactionId,
+        redo: &Bytes,
+        operation: &Operation,
+    ) -> Option<Resolution> {
+        if redo != LOCKED {
+            return self.calls.extend(transaction, redo, operation).await;
+        }
         match self.unlock(transaction).await? {
-            Ok(()) => self.join(transaction, operation).await,
+            Ok(()) => Box::pin(self.join_and_lock(transaction, operation)).await,
             Err(reason) => Some(Resolution::No { reason }),
         }
     }
 
     /// Locks a transaction that this process has joined with read-only operations. None if the participant stops.
-    async fn lock(&self, shared: &SharedJournalClient, transaction: TransactionId) -> Option<Resolution> {
+    async fn lock(&self, transaction: TransactionId) -> Option<Resolution> {
         let call = async {
-            match shared.journal.lock(transaction).await {
+            match self.shared.journal.lock(transaction).await {
                 Err(ResourceError::Failed { source }) if source.is::<OtherHolder>() => {
                     Ok(Err(source.to_string()))
                 }
@@ -220,10 +178,7 @@ impl ResourceCalls {
 
     /// Releases the lock. If the lock was lost, the error is the reason for a No. None if the participant stops.
     async fn unlock(&self, transaction: TransactionId) -> Option<Result<(), String>> {
-        let Some(shared) = &self.shared else {
-            return Some(Ok(()));
-        };
-        let call = async { shared.journal.unlock(transaction).await };
+        let call = async { self.shared.journal.unlock(transaction).await };
         Some(match self.supervisor.attempt(transaction, "unlock", call).await {
             Ok(true) => Ok(()),
             Ok(false) => Err(format!(
@@ -234,28 +189,22 @@ impl ResourceCalls {
     }
 
     /// Records the promise for a branch whose operations have already run. None if the participant stops.
-    pub(crate) async fn promise(
+    pub(super) async fn promise(
         &self,
-        shared: &SharedJournalClient,
         transaction: TransactionId,
         held: Bytes,
         request: PrepareRequest,
     ) -> Option<Resolution> {
-        let resolution = self.try_promise(shared, transaction, held, request).await?;
+        let resolution = self.try_promise(transaction, held, request).await?;
         if matches!(resolution, Resolution::Promised(_)) {
             return Some(resolution);
         }
-        Some(match self.find_readable(shared, transaction).await? {
-            // A branch with holds still has to release them.
-            JournaledBranch::Closed => resolution,
-            found => found.into_resolution().unwrap_or(resolution),
-        })
+        Some(self.find_readable(transaction).await?.overrule(resolution))
     }
 
     /// As [`promise`](Self::promise), but a No or ReadOnly only reflects the work of this process.
     async fn try_promise(
         &self,
-        shared: &SharedJournalClient,
         transaction: TransactionId,
         held: Bytes,
         request: PrepareRequest,
@@ -267,9 +216,9 @@ impl ResourceCalls {
             });
         }
         let hash = request.request_hash;
-        let (prepared, identity) = (promise_of(shared, request), shared.identity());
+        let (prepared, identity) = (promise_of(&self.shared, request), self.shared.identity());
         let record = encode_shared_promise(transaction, &prepared, identity);
-        let call = async { shared.journal.promise(transaction, hash, record).await };
+        let call = async { self.shared.journal.promise(transaction, hash, record).await };
         let no = |reason| Resolution::NoWithHolds {
             reason: truncate_reason(reason),
             redo: held,
@@ -295,14 +244,13 @@ impl ResourceCalls {
     /// writing its promise.
     async fn find_after_holder(
         &self,
-        shared: &SharedJournalClient,
         transaction: TransactionId,
         deadline: Timestamp,
     ) -> Option<JournaledBranch> {
         let mut backoff = Backoff::new(POLL_INTERVAL, MAX_POLL_BACKOFF);
         loop {
-            match self.find_readable(shared, transaction).await? {
-                JournaledBranch::Held { by: Some(_) } if shared.clock.now() < deadline => {
+            match self.find_readable(transaction).await? {
+                found if found.defers_no(self.shared.clock.now(), deadline) => {
                     self.supervisor.wait(backoff.next_delay()).await?
                 }
                 found => return Some(found),
@@ -311,14 +259,10 @@ impl ResourceCalls {
     }
 
     /// As [`find`](Self::find), but waits until a newer version has finished a promise that this one cannot read.
-    async fn find_readable(
-        &self,
-        shared: &SharedJournalClient,
-        transaction: TransactionId,
-    ) -> Option<JournaledBranch> {
+    async fn find_readable(&self, transaction: TransactionId) -> Option<JournaledBranch> {
         let mut backoff = Backoff::new(POLL_INTERVAL, MAX_POLL_BACKOFF);
         loop {
-            match self.find(shared, transaction).await? {
+            match self.find(transaction).await? {
                 JournaledBranch::Unreadable => self.supervisor.wait(backoff.next_delay()).await?,
                 found => return Some(found),
             }
@@ -326,27 +270,19 @@ impl ResourceCalls {
     }
 
     /// Looks a transaction up in the shared journal. None if the participant stops.
-    pub(crate) async fn find(
-        &self,
-        shared: &SharedJournalClient,
-        transaction: TransactionId,
-    ) -> Option<JournaledBranch> {
+    pub(crate) async fn find(&self, transaction: TransactionId) -> Option<JournaledBranch> {
         let found = self
             .supervisor
-            .retry_until_done("find", || shared.journal.find(transaction))
+            .retry_until_done("find", || self.shared.journal.find(transaction))
             .await?;
-        Some(Self::decode_lookup(shared, transaction, found))
+        Some(Self::decode_lookup(&self.shared, transaction, found))
     }
 
     /// As [`find`](Self::find), without retries. `Some(None)` if the lookup has failed.
-    pub(crate) async fn try_find(
-        &self,
-        shared: &SharedJournalClient,
-        transaction: TransactionId,
-    ) -> Option<Option<JournaledBranch>> {
-        let call = async { shared.journal.find(transaction).await };
+    pub(crate) async fn try_find(&self, transaction: TransactionId) -> Option<Option<JournaledBranch>> {
+        let call = async { self.shared.journal.find(transaction).await };
         let found = self.supervisor.try_once(transaction, "find", call).await?;
-        Some(found.map(|found| Self::decode_lookup(shared, transaction, found)))
+        Some(found.map(|found| Self::decode_lookup(&self.shared, transaction, found)))
     }
 
     fn decode_lookup(
@@ -369,50 +305,6 @@ impl ResourceCalls {
             Lookup::Unprepared { witness, record } => read_promise(shared, transaction, witness, &record)
                 .map_or(JournaledBranch::Nothing, JournaledBranch::Unprepared),
         }
-    }
-
-    /// Sends a heartbeat, and returns the state that the processes share. None if the participant stops.
-    pub(crate) async fn heartbeat(&self, shared: &SharedJournalClient, address: &str) -> Option<SharedState> {
-        self.supervisor
-            .retry_until_done("heartbeat", || shared.journal.heartbeat(address))
-            .await
-    }
-
-    /// Lets the shared journal forget closed transactions (R7). None if the participant stops.
-    pub(crate) async fn close_below(&self, below: TransactionId) -> Option<()> {
-        let Some(shared) = &self.shared else {
-            return Some(());
-        };
-        self.supervisor
-            .retry_until_done("close", || shared.journal.close_below(below))
-            .await
-    }
-
-    /// Records durably in the shared journal that an operator has applied a Commit, and returns its witness. None if the participant stops.
-    pub(crate) async fn share_settled(
-        &self,
-        shared: &SharedJournalClient,
-        transaction: TransactionId,
-        request_hash: RequestHash,
-    ) -> Option<Witness> {
-        let settle = || shared.journal.settle(transaction, request_hash);
-        loop {
-            let generation = shared.generation();
-            self.supervisor.retry_for(transaction, "settle", settle).await?;
-            // The acknowledgement needs a position that covers the operator's changes.
-            if let Some(witness) = shared_commit_witness(generation, self.sync_shared(shared).await?) {
-                return Some(witness);
-            }
-            self.supervisor.wait(POLL_INTERVAL).await?;
-        }
-    }
-
-    /// Makes earlier commits durable, provided that they began in the returned generation: see [`shared_commit_witness`]. None if the
-    /// participant stops.
-    pub(crate) async fn sync_shared(&self, shared: &SharedJournalClient) -> Option<Witness> {
-        self.supervisor
-            .retry_until_done("sync", || Box::pin(shared.sync()))
-            .await
     }
 }
 
