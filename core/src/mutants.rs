@@ -50,6 +50,7 @@ pub enum Mutant {
     F1,
     F2,
     F3,
+    F5,
 }
 
 /// Whether the bug is enabled in this process.
@@ -120,7 +121,7 @@ impl Mutant {
     ];
 
     /// The mutants of the full-stack simulation.
-    pub const FULL_STACK: [Self; 3] = [Self::F1, Self::F2, Self::F3];
+    pub const FULL_STACK: [Self; 4] = [Self::F1, Self::F2, Self::F3, Self::F5];
 
     /// The mutant with this name, such as `M4`.
     pub fn named(name: &str) -> Option<Self> {
@@ -177,6 +178,7 @@ impl Mutant {
             Self::F1 => "a leader resumes its term after a restart",
             Self::F2 => "dead connections are not detected",
             Self::F3 => "a stream to another node is connected before there is anything to send",
+            Self::F5 => "a process answers a Commit without reading the journal that it shares with others",
         }
     }
 }

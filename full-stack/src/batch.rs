@@ -15,13 +15,14 @@ use crate::outcome::Outcome;
 use crate::plan::Fault;
 
 /// Coverage counters. A counter that is still zero after many seeds shows that the runs never exercise its event.
-const COUNTERS: [&str; 30] = [
+const COUNTERS: [&str; 34] = [
     "another_request_refused",
     "outcome_queried",
     "branch_aborted",
     "branch_committed",
     "commit_repeated_after_a_crash",
     "commits_synced",
+    "database_restarted",
     "decision_forgotten",
     "duplicate_message",
     "failed_sync_of_a_folder",
@@ -31,8 +32,10 @@ const COUNTERS: [&str; 30] = [
     "in_doubt_after_a_restart",
     "inquiry",
     "leader_changed",
+    "operation_repeated_at_a_peer",
     "power_loss_at_end",
     "power_lost_in_the_middle_of_work",
+    "promise_ended_by_a_peer",
     "promise_restored",
     "refused_by_a_service",
     "snapshot_taken",
@@ -43,6 +46,7 @@ const COUNTERS: [&str; 30] = [
     "told_committed",
     "told_unknown",
     "unknown_outcome_retried",
+    "unsynced_commit_lost",
     "voted_no",
     "voted_read_only",
     "transactions",

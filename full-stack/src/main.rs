@@ -2,6 +2,7 @@
 
 mod batch;
 mod cluster;
+mod database;
 mod decision_observer;
 mod draw;
 mod environment;

@@ -10,10 +10,11 @@ use unanimo_core::mutants::Mutant;
 use crate::batch::{SeedResult, run_seed};
 
 /// The mutants that are tested unless `--only` is given.
-const DEFAULT_MUTANTS: [Mutant; 8] = [
+const DEFAULT_MUTANTS: [Mutant; 9] = [
     Mutant::F1,
     Mutant::F2,
     Mutant::F3,
+    Mutant::F5,
     Mutant::M1,
     Mutant::M8,
     Mutant::M9,

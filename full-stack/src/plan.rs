@@ -1,5 +1,6 @@
 //! The plan of a seed: sizes, times and faults.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::draw::SeededRng;
@@ -14,6 +15,8 @@ pub(crate) struct Plan {
     pub(crate) seed: u64,
     pub(crate) coordinators: u64,
     pub(crate) participants: u64,
+    /// The participants without a data folder, each with the number of processes that share its journal.
+    pub(crate) shared: BTreeMap<String, usize>,
     pub(crate) initiators: u64,
     /// Number of accounts at each participant, and their opening balance.
     pub(crate) accounts: u64,
@@ -67,6 +70,8 @@ pub(crate) enum Fault {
         syncs: u64,
         data_is_gone: bool,
     },
+    /// Cuts the power of the database that the process on this host uses.
+    DatabaseRestart(String),
     /// Isolates a host.
     Isolated(String),
     /// Cuts the link between two hosts.
@@ -104,6 +109,7 @@ impl Fault {
             Self::PowerLossEverywhere => "power_loss_everywhere",
             Self::PowerCut { .. } => "power_cut",
             Self::FailedSync { .. } => "failed_sync",
+            Self::DatabaseRestart(_) => "database_restart",
             Self::Isolated(_) => "isolated",
             Self::Cut(..) => "cut",
             Self::OneWay(..) => "one_way",
@@ -132,6 +138,7 @@ impl Fault {
                 }
             }
             Self::PowerLossEverywhere
+            | Self::DatabaseRestart(_)
             | Self::Cut(..)
             | Self::OneWay(..)
             | Self::Held(..)
@@ -152,6 +159,7 @@ impl Plan {
             seed,
             coordinators: *rng.pick(&[3, 3, 3, 5]),
             participants: rng.between(2, 4),
+            shared: BTreeMap::new(),
             initiators: rng.between(1, 4),
             accounts: rng.between(1, 4),
             balance: rng.between(20, 200) as i64,
@@ -173,6 +181,12 @@ impl Plan {
             // Long enough for transactions to expire during the faults.
             plan.fault_phase += plan.window;
         }
+        let mut rng = SeededRng::new(seed, "processes");
+        for name in plan.participant_hosts() {
+            if rng.with_probability(30) {
+                plan.shared.insert(name, rng.between(2, 3) as usize);
+            }
+        }
         plan.faults = plan.draw_faults();
         let mut rng = SeededRng::new(seed, "unmarked");
         if rng.with_probability(12) {
@@ -187,10 +201,24 @@ impl Plan {
             .collect()
     }
 
+    /// The names of the participants, each of which is also the host of its first process.
     pub(crate) fn participant_hosts(&self) -> Vec<String> {
         (1..=self.participants)
             .map(|number| format!("p{number}"))
             .collect()
+    }
+
+    /// The hosts of a participant's processes, such as `p1`, `p1b` and `p1c`.
+    pub(crate) fn hosts_of(&self, participant: &str) -> Vec<String> {
+        let processes = self.shared.get(participant).copied().unwrap_or(1);
+        let suffixes = ["", "b", "c"].into_iter().take(processes);
+        suffixes.map(|suffix| format!("{participant}{suffix}")).collect()
+    }
+
+    /// The hosts of all participants' processes.
+    pub(crate) fn process_hosts(&self) -> Vec<String> {
+        let participants = self.participant_hosts();
+        participants.iter().flat_map(|name| self.hosts_of(name)).collect()
     }
 
     pub(crate) fn initiator_hosts(&self) -> Vec<String> {
@@ -241,7 +269,7 @@ impl Plan {
     }
 
     fn draw_fault(&self, kind: &str, rng: &mut SeededRng) -> Fault {
-        let (coordinators, participants) = (self.coordinator_hosts(), self.participant_hosts());
+        let (coordinators, participants) = (self.coordinator_hosts(), self.process_hosts());
         let machines = [coordinators.as_slice(), participants.as_slice()].concat();
         let leader = LEADER.to_owned();
         let host = if rng.with_probability(35) {
@@ -259,7 +287,9 @@ impl Plan {
         } else {
             (other, one)
         };
+        let has_no_disk = self.shared.keys().any(|name| self.hosts_of(name).contains(&host));
         match kind {
+            "power_cut" | "failed_sync" if has_no_disk => Fault::DatabaseRestart(host),
             "kill" => Fault::Kill(host),
             "power_loss" => Fault::PowerLoss(host),
             "power_loss_everywhere" => Fault::PowerLossEverywhere,

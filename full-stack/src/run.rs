@@ -105,7 +105,7 @@ impl Run {
             plan.coordinator_hosts().iter().map(journal),
             plan.participant_hosts()
                 .into_iter()
-                .map(|name| (name.clone(), journal(&name)))
+                .map(|name| (name.clone(), machines[&name].promises()))
                 .collect(),
         );
         for name in plan.coordinator_hosts() {
@@ -115,7 +115,7 @@ impl Run {
                 coordinate(machine.clone(), Arc::clone(&plan), decided.clone())
             });
         }
-        for name in plan.participant_hosts() {
+        for name in plan.process_hosts() {
             let machine = machines[&name].clone();
             let (plan, decided) = (Arc::clone(&plan), decided.clone());
             sim.host(name, move || {

@@ -58,8 +58,8 @@ impl RunChecker<'_> {
     /// The conditions that are still unresolved.
     pub(crate) fn unsettled(&self) -> OpenItems {
         let mut unsettled = OpenItems::default();
-        for machine in self.participants() {
-            let Some((participant, bank)) = machine.participant() else {
+        for machine in self.machines.values().filter(|machine| !machine.is_node()) {
+            let Some(participant) = machine.participant() else {
                 unsettled.add(format!("{} is not running", machine.name));
                 continue;
             };
@@ -74,7 +74,7 @@ impl RunChecker<'_> {
                     machine.name
                 ));
             }
-            let held = bank.holds();
+            let held = machine.holds();
             if !held.is_empty() {
                 unsettled.add(format!("{} has holds for {held:?}", machine.name));
             }
@@ -298,7 +298,7 @@ impl RunChecker<'_> {
 
     /// The decision tables, by node.
     fn tables(&self) -> Result<Vec<(String, Vec<Entry>)>, TableError> {
-        let nodes = self.machines.values().filter(|machine| machine.store.is_none());
+        let nodes = self.machines.values().filter(|machine| machine.is_node());
         nodes
             .map(|node| Ok((node.name.to_string(), node.table.scan(&[], None, usize::MAX)?)))
             .collect()
@@ -344,11 +344,11 @@ fn collect_evidence(
     machine: &Machine,
     store: &AccountStore,
 ) -> Result<ParticipantState, Box<dyn std::error::Error>> {
-    let promises = Promises::read(&machine.journal.with_deleted_files())?;
+    let promises = Promises::read(&machine.promises().with_deleted_files())?;
     let (in_doubt, holding) = match machine.participant() {
-        Some((participant, bank)) => (
+        Some(participant) => (
             participant.statistics().in_doubt as u64,
-            bank.holds().len() as u64,
+            machine.holds().len() as u64,
         ),
         None => (promises.open(), 0),
     };

@@ -4,6 +4,7 @@
 //! promised or committed. A promise or commit in memory may be missing from a database that has failed over.
 
 use super::shared_vote::is_inherited;
+use crate::mutants::{self, Mutant};
 use crate::table::ClusterIdentity;
 use crate::values::refusal::ABORTED;
 use crate::{Branch, BranchEffect, BranchInput, BranchPhase, Finish, Generation, Timestamp, Vote};
@@ -94,7 +95,7 @@ pub fn may_contradict_peer(branch: &Branch, input: &BranchInput, now: Timestamp)
     }
     match input {
         BranchInput::Prepare(_) => branch.is_finished() || declines(branch, input, now),
-        BranchInput::Commit { .. } => true,
+        BranchInput::Commit { .. } => !mutants::is_on(Mutant::F5),
         // Another process may hold joined work. A first operation that is still running may not have the lock.
         BranchInput::Abort => {
             !branch.is_in_flight() || matches!(branch.phase(), BranchPhase::Joining { done: None, .. })

@@ -84,7 +84,11 @@ impl AccountStore {
 
     /// Applies changes, and appends them to the transaction's record, so that a duplicate is visible. Returns the accounts with
     /// a negative balance.
-    fn apply(&self, transaction: TransactionId, changes: &Changes) -> Result<BTreeMap<u64, i64>, TableError> {
+    pub(crate) fn apply(
+        &self,
+        transaction: TransactionId,
+        changes: &Changes,
+    ) -> Result<BTreeMap<u64, i64>, TableError> {
         let mut batch = Batch::new();
         let (mut made, mut below) = (Changes::default(), BTreeMap::new());
         for (account, by) in &changes.0 {

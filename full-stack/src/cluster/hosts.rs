@@ -11,6 +11,7 @@ use unanimo_participant::{DiskExecutor, Participant, ParticipantOptions, Parts a
 
 use super::bank::Bank;
 use super::machine::Machine;
+use crate::database::Session;
 use crate::decision_observer::{DecisionObserver, WatchedTable};
 use crate::draw::SeededRng;
 use crate::environment::network::{SimulatedConnector, address, listen};
@@ -107,7 +108,7 @@ pub(crate) async fn participate(
     let notes = decided.notes();
     let (run, rng) = machine.start_run();
     notes.trace(&machine.name, format!("starts, run {run}"));
-    let ended = match run_participant(&machine, &plan, rng, decided).await {
+    let ended = match run_participant(&machine, run, &plan, rng, decided).await {
         Ok(()) => "process stopped without an error".to_owned(),
         Err(error) => error.to_string(),
     };
@@ -118,17 +119,15 @@ pub(crate) async fn participate(
 
 async fn run_participant(
     machine: &Machine,
+    run: u64,
     plan: &Plan,
     mut rng: SeededRng,
     decided: DecisionObserver,
 ) -> Result<(), AnyError> {
-    let Some(store) = machine.store.clone() else {
-        unreachable!("the machine of a participant has no account store");
-    };
     let coordinators = plan.coordinator_hosts();
     let mut options = ParticipantOptions::new(
         ClusterId::new(CLUSTER)?,
-        machine.name.parse()?,
+        machine.participant_name().parse()?,
         address(&machine.name),
         coordinators.iter().map(|host| address(host)),
         "simulated",
@@ -149,9 +148,23 @@ async fn run_participant(
         random: rng.number() as u32,
         writing: DiskExecutor::SlowTasks(plan.disk_pause.1),
     };
-    let bank = Bank::new(&machine.name, store, decided, rng, plan.service_pause);
     let incoming = listen().await?;
-    let participant = Participant::start_with(options, parts, bank.clone()).await?;
+    let (participant, bank) = match (machine.database.clone(), machine.store.clone()) {
+        (Some(database), _) => {
+            options.data = None;
+            let process = (Arc::clone(&machine.name), run);
+            let session = Session::new(database, process, decided, rng, plan.service_pause);
+            (Participant::start_with(options, parts, session).await?, None)
+        }
+        (None, Some(store)) => {
+            let bank = Bank::new(&machine.name, store, decided, rng, plan.service_pause);
+            (
+                Participant::start_with(options, parts, bank.clone()).await?,
+                Some(bank),
+            )
+        }
+        (None, None) => unreachable!("the machine of a participant has no accounts"),
+    };
     machine.set_participant(participant.clone(), bank);
     participant
         .serve_incoming(incoming, std::future::pending())

@@ -6,10 +6,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use unanimo_journal::{SimulatedDisk, UnsyncedLoss};
-use unanimo_participant::Participant;
+use unanimo_participant::{Participant, TransactionId};
 use unanimo_table::MemoryTable;
 
 use super::bank::{AccountStore, Bank};
+use crate::database::Database;
 use crate::draw::SeededRng;
 use crate::environment::clock::HostClock;
 use crate::environment::disk::WatchedDisk;
@@ -27,8 +28,10 @@ pub(crate) struct Machine {
     pub(crate) snapshots: WatchedDisk,
     /// The decision table, or the branch table.
     pub(crate) table: FailingTable,
-    /// The data of a participant's service.
+    /// The data of a participant's service. Of the processes that share a database, only the first has it.
     pub(crate) store: Option<AccountStore>,
+    /// The database of a participant without a data folder.
+    pub(crate) database: Option<Database>,
     pub(crate) clock: HostClock,
     run: Arc<Mutex<MachineRun>>,
     /// Messages that its participant has refused as protocol violations, over all restarts.
@@ -42,7 +45,9 @@ struct MachineRun {
     number: u64,
     /// Why the process has stopped, if it has.
     ended: Option<String>,
-    participant: Option<(Participant, Bank)>,
+    participant: Option<Participant>,
+    /// None with a database.
+    bank: Option<Bank>,
     /// The power fails when the operation count of the journal's disk reaches this number.
     power_off_at: Option<u64>,
 }
@@ -61,6 +66,7 @@ impl Machine {
             },
             name,
             store,
+            database: None,
             clock: HostClock::default(),
             run: Arc::default(),
             refused: Arc::default(),
@@ -82,12 +88,38 @@ impl Machine {
         (number, self.rng(number, "life"))
     }
 
-    pub(crate) fn set_participant(&self, participant: Participant, bank: Bank) {
-        self.lock().participant = Some((participant, bank));
+    /// Whether the machine runs a coordinator node.
+    pub(crate) fn is_node(&self) -> bool {
+        self.store.is_none() && self.database.is_none()
     }
 
-    pub(crate) fn participant(&self) -> Option<(Participant, Bank)> {
+    /// The name of the participant that the machine serves.
+    pub(crate) fn participant_name(&self) -> &str {
+        self.database
+            .as_ref()
+            .map_or(&self.name, |database| &database.participant)
+    }
+
+    /// The disk with the records of its participant's promises.
+    pub(crate) fn promises(&self) -> WatchedDisk {
+        self.database.as_ref().map_or(self.journal.clone(), Database::log)
+    }
+
+    pub(crate) fn set_participant(&self, participant: Participant, bank: Option<Bank>) {
+        let mut run = self.lock();
+        (run.participant, run.bank) = (Some(participant), bank);
+    }
+
+    pub(crate) fn participant(&self) -> Option<Participant> {
         self.lock().participant.clone()
+    }
+
+    /// Transactions with holds in its participant's service.
+    pub(crate) fn holds(&self) -> Vec<TransactionId> {
+        match &self.database {
+            Some(database) => database.holds(),
+            None => self.lock().bank.as_ref().map(Bank::holds).unwrap_or_default(),
+        }
     }
 
     /// Adds the messages that the participant has refused since its last start to the machine's total.
@@ -149,13 +181,17 @@ impl Machine {
         for disk in self.disks() {
             disk.power_off_at_operation(0);
         }
-        self.lock().participant = None;
+        let mut run = self.lock();
+        (run.participant, run.bank) = (None, None);
     }
 
     /// Simulates a kill: written data remains.
     pub(crate) fn after_kill(&self) {
         for disk in self.disks() {
             disk.power_on();
+        }
+        if let Some(database) = &self.database {
+            database.disconnect(&self.name);
         }
         self.crash_tables();
     }

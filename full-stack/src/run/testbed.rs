@@ -9,6 +9,7 @@ use turmoil::Sim;
 
 use crate::cluster::bank::AccountStore;
 use crate::cluster::machine::Machine;
+use crate::database::Database;
 use crate::draw::SeededRng;
 use crate::environment::clock::EPOCH;
 use crate::environment::failure::Part;
@@ -51,8 +52,13 @@ pub(super) fn build_machines(
     }
     for name in plan.participant_hosts() {
         let store = AccountStore::new(plan.accounts, plan.balance)?;
-        let machine = Machine::new(plan.seed, &name, Some(store), notes);
-        machines.insert(name, machine);
+        let is_shared = plan.shared.contains_key(&name);
+        let database = is_shared.then(|| Database::new(&name, store.clone(), notes));
+        for host in plan.hosts_of(&name) {
+            let mut machine = Machine::new(plan.seed, &host, (host == name).then(|| store.clone()), notes);
+            machine.database.clone_from(&database);
+            machines.insert(host, machine);
+        }
     }
     if let Some(name) = &plan.marker_sync_fails_on {
         machines[name].fail_sync_in(Part::Folder, 1, plan.seed.is_multiple_of(2));
@@ -156,6 +162,7 @@ impl Testbed {
                 syncs,
                 data_is_gone,
             } => self.machines[host].fail_sync_in(*part, *syncs, *data_is_gone),
+            Fault::DatabaseRestart(host) => self.restart_database(host, duration),
             Fault::Isolated(host) => self.isolate(number, host),
             Fault::Cut(one, other) => self.links.inject(&self.sim, number, one, other, LinkFault::Cut),
             Fault::OneWay(from, to) => {
@@ -194,6 +201,7 @@ impl Testbed {
             | Fault::Kill(_)
             | Fault::PowerLoss(_)
             | Fault::PowerLossEverywhere
+            | Fault::DatabaseRestart(_)
             | Fault::PowerCut { .. }
             | Fault::FailedSync { .. } => {}
         }
@@ -284,7 +292,16 @@ impl Testbed {
             .insert(name.to_owned(), self.sim.elapsed() + duration);
     }
 
+    fn restart_database(&self, host: &str, duration: Duration) {
+        if let Some(database) = &self.machines[host].database {
+            database.restart(duration);
+        }
+    }
+
     pub(super) fn lose_power_everywhere(&mut self, duration: Duration) {
+        for name in self.plan.shared.keys() {
+            self.restart_database(name, duration);
+        }
         let names: Vec<String> = self.machines.keys().cloned().collect();
         for name in names {
             // A machine whose process was killed still has power and unsynced data.
@@ -299,7 +316,7 @@ impl Testbed {
 
     fn isolate(&mut self, number: u64, host: &str) {
         let mut others = self.plan.coordinator_hosts();
-        others.extend(self.plan.participant_hosts());
+        others.extend(self.plan.process_hosts());
         others.extend(self.plan.initiator_hosts());
         others.push("o".to_owned());
         for other in others.iter().filter(|other| *other != host) {
@@ -315,7 +332,7 @@ impl Testbed {
 
     /// Saves the participant's counters, which a restart resets, by adding them to the run's totals.
     fn note_statistics(&self, machine: &Machine) {
-        let Some((participant, _)) = machine.participant() else {
+        let Some(participant) = machine.participant() else {
             return;
         };
         let statistics = participant.statistics();
