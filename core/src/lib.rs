@@ -55,7 +55,7 @@ pub use promise::{PromiseReports, PromiseState};
 pub use record::{Contradiction, Prepared, Record, RegistrationPosition};
 pub use text::abbreviation::abbreviate;
 pub use text::address::{Address, AddressError};
-pub use text::error_chain::{causes, error_chain, with_causes};
+pub use text::error_chain::{causes, error_chain, panic_text, with_causes};
 pub use text::pem::normalize_pem;
 pub use text::secret::trim_secret;
 pub use text::terminal::{in_one_line, is_interpreted, printable};

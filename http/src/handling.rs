@@ -16,12 +16,11 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tower::Service;
 use unanimo_core::error_chain;
 use unanimo_core::participant::Backoff;
-use unanimo_messages::border::Lease;
 use unanimo_messages::{BoxError, Database};
+use unanimo_sql::DatabaseLease;
 
 use crate::caller::Caller;
 use crate::cipher::CipherError;
-use crate::early_timer::EarlyTimer;
 use crate::identity::{CallerKey, Identity};
 use crate::options::IdempotencyOptions;
 use crate::refusal::Refusal;
@@ -57,7 +56,6 @@ pub(crate) struct RequestHandler<D: Database> {
     in_flight: Semaphore,
     locks: RequestLocks,
     log: RequestLog,
-    early_timer: EarlyTimer,
     last_clean_up: Mutex<SystemInstant>,
 }
 
@@ -117,7 +115,6 @@ impl<D: Database> RequestHandler<D> {
             caller,
             locks: RequestLocks::default(),
             log: RequestLog::default(),
-            early_timer: EarlyTimer::default(),
             last_clean_up: Mutex::new(SystemInstant::now()),
         }
     }
@@ -139,7 +136,6 @@ impl<D: Database> RequestHandler<D> {
             self.log.report_overload("in_flight");
             return Err(Refusal::Busy.into());
         };
-        self.early_timer.keep();
         let content = self.receive(body).await?;
         let identity = Identity::new(key, &parts, &content);
 
@@ -269,7 +265,7 @@ impl<D: Database> RequestHandler<D> {
     /// returns that response.
     async fn commit(
         &self,
-        lease: Lease<D::Connection>,
+        lease: DatabaseLease<D::Connection>,
         identity: &Identity,
         stored: &StoredResponse,
     ) -> Result<Option<StoredResponse>, Refusal> {

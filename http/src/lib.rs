@@ -9,7 +9,6 @@ struct Page;
 
 mod caller;
 mod cipher;
-mod early_timer;
 mod handling;
 mod identity;
 mod layer;

@@ -1,7 +1,7 @@
 //! The tables of keys and responses.
 
-use unanimo_messages::border::Schema;
 use unanimo_messages::{BoxError, Dialect, Sql};
+use unanimo_sql::Schema;
 
 const POSTGRES: [&str; 2] = [
     "create table if not exists unanimo_http_responses (

@@ -12,7 +12,8 @@ use http::{Extensions, StatusCode};
 use thiserror::Error;
 use tokio::sync::{Mutex, OwnedMutexGuard};
 use unanimo_messages::Connection;
-use unanimo_messages::border::{FailureLog, Lease};
+use unanimo_messages::border::FailureLog;
+use unanimo_sql::DatabaseLease;
 
 /// The SQL transaction of a request. The handler's changes are committed together with the response, or not at all.
 ///
@@ -24,7 +25,7 @@ pub struct Transaction<C: Connection>(OwnedMutexGuard<Loan<C>>);
 
 /// A connection that is lent to the handler.
 pub(crate) struct Loan<C> {
-    pub(crate) lease: Lease<C>,
+    pub(crate) lease: DatabaseLease<C>,
     is_used: AtomicBool,
 }
 
@@ -61,7 +62,7 @@ impl<C: Connection> Transaction<C> {
 }
 
 impl<C: Connection> Loan<C> {
-    pub(crate) fn new(lease: Lease<C>) -> Self {
+    pub(crate) fn new(lease: DatabaseLease<C>) -> Self {
         Self {
             lease,
             is_used: AtomicBool::new(false),

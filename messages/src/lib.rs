@@ -11,15 +11,7 @@ struct Readme;
 pub mod broker;
 mod causes;
 mod consumer;
-mod database;
 mod dead_letters;
-#[cfg(any(
-    feature = "mysql_async",
-    feature = "sqlx",
-    feature = "sqlx08",
-    feature = "tokio-postgres"
-))]
-mod drivers;
 mod gauge_share;
 mod headers;
 mod inbox;
@@ -31,15 +23,12 @@ mod message;
 mod offset;
 mod outage;
 mod outbox;
-mod pool;
 mod publisher;
 #[cfg(any(feature = "mariadb", feature = "postgres"))]
 mod relay;
 #[cfg(feature = "sagas")]
 pub mod saga;
 mod schema;
-mod sql;
-mod statement;
 mod subscriber;
 
 /// For the project's other crates.
@@ -50,20 +39,11 @@ pub mod border {
     pub use unanimo_core::trim_secret;
 
     pub use crate::dead_letters::to_micros;
-    pub use crate::pool::{Lease, Pool, with_default_timeout};
-    pub use crate::schema::Schema;
 }
 
 pub use bytes::Bytes;
 pub use consumer::{Consumer, ConsumerOptions};
-pub use database::{Column, Connection, Database, Row};
 pub use dead_letters::{DeadLetter, DeadLetterError, DeadLetters};
-#[cfg(feature = "tokio-postgres")]
-pub use drivers::{CachingClient, StatementCache};
-#[cfg(feature = "mariadb")]
-pub use drivers::{MariaDbConnection, MariaDbConnector};
-#[cfg(feature = "postgres")]
-pub use drivers::{PostgresConnection, PostgresConnector};
 #[cfg(feature = "transactions")]
 pub use inbox::HANDLED;
 pub use inbox::{Inbox, Mark, OffsetStore};
@@ -74,5 +54,11 @@ pub use publisher::{PublishError, Publisher};
 #[cfg(any(feature = "mariadb", feature = "postgres"))]
 pub use relay::{Refusals, RefusedMessage, Relay, RelayError, RelayOptions};
 pub use schema::{consumer_tables, create_consumer_tables};
-pub use sql::{BoxError, Dialect, Sql, Value};
 pub use subscriber::{Delivery, SubscribeError, Subscriber, Unreadable};
+pub use unanimo_sql::{BoxError, Column, Connection, Database, Dialect, Row, Sql, Value};
+#[cfg(feature = "tokio-postgres")]
+pub use unanimo_sql::{CachingClient, StatementCache};
+#[cfg(feature = "mariadb")]
+pub use unanimo_sql::{MariaDbConnection, MariaDbConnector};
+#[cfg(feature = "postgres")]
+pub use unanimo_sql::{PostgresConnection, PostgresConnector};

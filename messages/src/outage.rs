@@ -4,9 +4,9 @@ use std::mem::take;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use unanimo_core::error_chain;
+use unanimo_sql::BoxError;
 
 use crate::causes::Causes;
-use crate::sql::BoxError;
 
 pub(crate) struct Outage {
     consumer: String,

@@ -1,5 +1,6 @@
 //! Formats errors with their chain of causes, because the outermost error of a library is often only "db error".
 
+use std::any::Any;
 use std::error::Error;
 use std::iter::successors;
 
@@ -25,6 +26,14 @@ pub fn with_causes(mut text: String, error: &dyn Error) -> String {
 /// An error, followed by its chain of causes.
 pub fn causes<'a>(error: &'a (dyn Error + 'static)) -> impl Iterator<Item = &'a (dyn Error + 'static)> {
     successors(Some(error), |&cause| cause.source())
+}
+
+/// The message of a caught panic.
+#[must_use]
+pub fn panic_text(panic: &(dyn Any + Send)) -> &str {
+    let text = panic.downcast_ref::<&str>().copied();
+    text.or_else(|| panic.downcast_ref::<String>().map(String::as_str))
+        .unwrap_or("without a message")
 }
 
 #[cfg(test)]

@@ -7,14 +7,23 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The crates of the workspace, each with its allowed dependencies in the workspace.
-const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 25] = [
+const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 27] = [
     ("unanimo-core", &[]),
     // No dependency on drivers, wire format or disk, so that it compiles in seconds.
     ("unanimo-simulation", &["unanimo-core"]),
     ("unanimo-journal", &[]),
     ("unanimo-table", &[]),
     ("unanimo-trace", &[]),
-    ("unanimo-proto", &["unanimo-core", "unanimo-trace"]),
+    ("unanimo-dial", &["unanimo-core", "unanimo-trace"]),
+    (
+        "unanimo-proto",
+        &["unanimo-core", "unanimo-dial", "unanimo-trace"],
+    ),
+    // Knows nothing of the protocol, so that a service that only sends messages compiles neither gRPC nor a journal.
+    (
+        "unanimo-sql",
+        &["local-processes", "unanimo-core", "unanimo-dial", "unanimo-sql"],
+    ),
     (
         "unanimo-client",
         &["unanimo-core", "unanimo-proto", "unanimo-trace"],
@@ -61,6 +70,7 @@ const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 25] = [
             "unanimo-coordinator",
             "unanimo-core",
             "unanimo-participant",
+            "unanimo-sql",
             "unanimo-testkit",
         ],
     ),
@@ -74,6 +84,7 @@ const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 25] = [
             "unanimo-coordinator",
             "unanimo-core",
             "unanimo-participant",
+            "unanimo-sql",
             "unanimo-testkit",
         ],
     ),
@@ -90,6 +101,7 @@ const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 25] = [
             "unanimo-messages",
             "unanimo-participant",
             "unanimo-postgres",
+            "unanimo-sql",
             "unanimo-trace",
         ],
     ),
@@ -114,12 +126,13 @@ const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 25] = [
             "unanimo-messages-sqs",
         ],
     ),
-    // The code uses only the first two; the others are for the tests and the examples of the readme.
+    // The code uses only the first three; the others are for the tests and the examples of the readme.
     (
         "unanimo-http",
         &[
             "unanimo-core",
             "unanimo-messages",
+            "unanimo-sql",
             "local-processes",
             "unanimo-client",
             "unanimo-http",
@@ -139,6 +152,7 @@ const ADAPTER: &[&str] = &[
     "unanimo-core",
     "unanimo-participant",
     "unanimo-postgres",
+    "unanimo-sql",
     "unanimo-testkit",
 ];
 

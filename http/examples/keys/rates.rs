@@ -11,8 +11,8 @@ use serde_json::json;
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 use unanimo_http::{BoxError, Connection as _, Dialect, IdempotencyOptions, Transaction};
-use unanimo_messages::border::Pool;
 use unanimo_messages::{Sql as _, Value};
+use unanimo_sql::DatabasePool;
 
 use crate::TrialResult;
 use crate::client::Client;
@@ -30,7 +30,7 @@ type Answer = Result<(StatusCode, String), (StatusCode, String)>;
 
 /// Measures both services alternately, because the speed of the machine may change.
 pub(crate) async fn measure(shop: &Shop, turns: usize, duration: Duration) -> TrialResult {
-    let pool = Pool::new(shop.world.database.clone(), CONNECTIONS, "set autocommit = 1");
+    let pool = DatabasePool::new(shop.world.database.clone(), CONNECTIONS, "set autocommit = 1");
     let router = Router::new()
         .route("/with/{number}", post(with_key))
         .layer(shop.layer(IdempotencyOptions::default()))
@@ -113,7 +113,7 @@ async fn with_key(mut sql: Transaction<Session>, Path(number): Path<i64>) -> Ans
     place(&mut sql, number).await.map_err(server_error)
 }
 
-async fn without_key(State(pool): State<Arc<Pool<Service>>>, Path(number): Path<i64>) -> Answer {
+async fn without_key(State(pool): State<Arc<DatabasePool<Service>>>, Path(number): Path<i64>) -> Answer {
     let placed = async {
         let mut lease = pool.take().await?;
         lease.connection.begin().await?;

@@ -12,8 +12,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use thiserror::Error;
 use tokio::time::Instant;
-use unanimo_messages::border::{Lease, Pool, with_default_timeout};
 use unanimo_messages::{BoxError, Connection, Database, Dialect, Sql as _, Value};
+use unanimo_sql::{DatabaseLease, DatabasePool, with_default_timeout};
 
 use crate::cipher::CipherError;
 use crate::identity::{Identity, KeyId};
@@ -33,7 +33,7 @@ const MAX_RETENTION: i64 = 100 * 365 * 24 * 60 * 60;
 const DELETE_BATCH: u64 = 1000;
 
 pub(crate) struct Store<D: Database> {
-    pool: Pool<D>,
+    pool: DatabasePool<D>,
     /// Statement and idle transaction timeout. When it expires, the server releases the keys of a crashed process.
     server_timeout: Duration,
     /// How long responses are kept, in seconds.
@@ -55,7 +55,7 @@ pub(crate) enum ClaimError {
 
 pub(crate) enum Claim<C> {
     /// This connection's transaction has claimed the key.
-    Granted(Lease<C>),
+    Granted(DatabaseLease<C>),
     /// The key has a response.
     Answered(StoredResponse),
     /// Another transaction holds the key.
@@ -66,7 +66,7 @@ impl<D: Database> Store<D> {
     pub(crate) fn new(database: D, options: &IdempotencyOptions) -> Self {
         let retention = i64::try_from(options.retention.as_secs());
         Self {
-            pool: Pool::new(database, options.connections, mariadb::SESSION),
+            pool: DatabasePool::new(database, options.connections, mariadb::SESSION),
             server_timeout: options.time_limit.saturating_add(MARGIN).min(MAX_TIMEOUT),
             retention: retention.map_or(MAX_RETENTION, |seconds| seconds.min(MAX_RETENTION)),
         }
@@ -119,7 +119,10 @@ impl<D: Database> Store<D> {
     }
 
     /// Sets the statement and idle timeouts of a new session.
-    async fn set_timeouts(&self, mut lease: Lease<D::Connection>) -> Result<Lease<D::Connection>, BoxError> {
+    async fn set_timeouts(
+        &self,
+        mut lease: DatabaseLease<D::Connection>,
+    ) -> Result<DatabaseLease<D::Connection>, BoxError> {
         if lease.was_idle {
             return Ok(lease);
         }
@@ -134,7 +137,7 @@ impl<D: Database> Store<D> {
     /// Stores a response, and commits it with the handler's changes.
     pub(crate) async fn commit(
         &self,
-        mut lease: Lease<D::Connection>,
+        mut lease: DatabaseLease<D::Connection>,
         request: &Identity,
         response: &StoredResponse,
     ) -> Result<(), BoxError> {
@@ -175,7 +178,7 @@ impl<D: Database> Store<D> {
 }
 
 /// Ends the transaction of a duplicate request, and returns once the stored response is durable.
-async fn confirm<C: Connection>(mut lease: Lease<C>, request: &Identity) -> Result<(), BoxError> {
+async fn confirm<C: Connection>(mut lease: DatabaseLease<C>, request: &Identity) -> Result<(), BoxError> {
     let sql = &mut lease.connection;
     match sql.dialect() {
         Dialect::Postgres => postgres::confirm(sql, &request.id).await?,
@@ -186,7 +189,7 @@ async fn confirm<C: Connection>(mut lease: Lease<C>, request: &Identity) -> Resu
 }
 
 /// Rolls back, and keeps the connection if it still works.
-pub(crate) async fn roll_back<C: Connection>(mut lease: Lease<C>) {
+pub(crate) async fn roll_back<C: Connection>(mut lease: DatabaseLease<C>) {
     let sql = &mut lease.connection;
     let done = match sql.dialect() {
         Dialect::Postgres => with_default_timeout(postgres::roll_back(sql)).await,
@@ -198,7 +201,7 @@ pub(crate) async fn roll_back<C: Connection>(mut lease: Lease<C>) {
 }
 
 /// Like [`roll_back`], but also discards session state that may have caused the handler's failure, or could make later handlers fail.
-pub(crate) async fn roll_back_failure<C: Connection>(mut lease: Lease<C>) {
+pub(crate) async fn roll_back_failure<C: Connection>(mut lease: DatabaseLease<C>) {
     let sql = &mut lease.connection;
     match sql.dialect() {
         // A migration may have invalidated a cached statement, and sqlx 0.8 never evicts it.

@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use unanimo_client::{Client, Credentials, Decision, Operation};
-use unanimo_messages::border::{Lease, Pool};
 use unanimo_messages::{
     BoxError, Connection as _, Consumer, Event, HANDLED, Inbox, Mark, Message, Outbox, PostgresConnection,
     PostgresConnector, Subscriber,
@@ -21,6 +20,7 @@ use unanimo_messages_rabbitmq::{RabbitMqOptions, RabbitMqSubscriber};
 use unanimo_messages_redis::{RedisOptions, RedisSubscriber};
 use unanimo_messages_sqs::SqsSubscriber;
 use unanimo_postgres::{Sql, Vote};
+use unanimo_sql::{DatabaseLease, DatabasePool};
 
 use super::broker::{Broker, ORDERS, SHIPMENTS, sqs_options};
 use super::deliveries::RecordingSubscriber;
@@ -94,7 +94,7 @@ pub(super) async fn take(sql: &mut Sql, order: Order) -> Result<Vote, BoxError> 
 struct Shop {
     client: Client,
     database: PostgresConnector,
-    connections: Arc<Pool<PostgresConnector>>,
+    connections: Arc<DatabasePool<PostgresConnector>>,
     with_inbox: bool,
 }
 
@@ -103,7 +103,7 @@ pub(super) async fn run(setup: &Setup, consumer: Role, database: PostgresConnect
     let credentials = Credentials::open(&setup.client_certificate)?;
     let shop = Shop {
         client: Client::connect_with(credentials, CLUSTER.parse()?, setup.coordinators.clone())?,
-        connections: Arc::new(Pool::new(database.clone(), CONNECTIONS, "")),
+        connections: Arc::new(DatabasePool::new(database.clone(), CONNECTIONS, "")),
         database,
         with_inbox: setup.with_inbox,
     };
@@ -208,7 +208,7 @@ impl Shop {
     }
 
     /// Begins an SQL transaction. Skips idle connections that a kill of the server has closed.
-    async fn begin(&self) -> Result<Lease<PostgresConnection>, BoxError> {
+    async fn begin(&self) -> Result<DatabaseLease<PostgresConnection>, BoxError> {
         loop {
             let mut lease = self.connections.take().await?;
             match lease.connection.begin().await {

@@ -7,13 +7,12 @@ use std::time::Duration;
 use tokio::select;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until};
+use unanimo_sql::{BoxError, Database};
 
 use super::work::{Attempt, Work};
-use crate::database::Database;
 use crate::dead_letters::{Claim, LEASE};
 use crate::message::Message;
 use crate::outage::Outage;
-use crate::sql::BoxError;
 
 /// Interval at which a process looks for blocked keys that are due for a retry.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);

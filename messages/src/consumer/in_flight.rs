@@ -5,10 +5,10 @@ use std::panic::resume_unwind;
 use std::sync::Arc;
 
 use tokio::task::JoinSet;
+use unanimo_sql::Database;
 
 use super::key_queues::KeyQueues;
 use super::work::{Outcome, Work};
-use crate::database::Database;
 use crate::dead_letters::{MessageResult, ordering_key};
 use crate::message::Message;
 use crate::subscriber::{Delivery, Unreadable};

@@ -17,11 +17,10 @@ use tokio::select;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
+use unanimo_sql::{BoxError, Database};
 
-use crate::database::Database;
 use crate::inbox::Inbox;
 use crate::message::Message;
-use crate::sql::BoxError;
 use crate::subscriber::Subscriber;
 use background::{run_cleanup_loop, run_retry_loop};
 #[cfg(feature = "sagas")]

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use tokio::select;
 use tokio::time::{Instant, sleep_until, timeout};
+use unanimo_sql::Database;
 
 use super::in_flight::InFlight;
 use super::work::Work;
-use crate::database::Database;
 use crate::outage::Outage;
 use crate::subscriber::{SubscribeError, Subscriber};
 

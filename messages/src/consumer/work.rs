@@ -11,18 +11,17 @@ use tokio::sync::{Notify, Semaphore};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use unanimo_core::{causes, error_chain};
+use unanimo_sql::{BoxError, Database, EarlyEnd};
 use unanimo_trace::{FailureLog, Span, SpanKind, TraceContext};
 
 use super::guard::guard;
 use super::metrics::ConsumerMetrics;
 use super::options::ConsumerOptions;
 use crate::causes::Causes;
-use crate::database::{Database, EarlyEnd};
 use crate::dead_letters::{MessageResult, Queue, Reason};
 use crate::inbox::{Inbox, watch_duplicates};
 use crate::message::Message;
 use crate::outage::Outage;
-use crate::sql::BoxError;
 
 /// Maximum attempts in memory. Their total backoff outlasts an election or the restart of a service. After `handler_timeout`
 /// there are no further attempts in memory, because later messages of the key would use up `in_flight`.

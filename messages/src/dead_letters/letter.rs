@@ -3,11 +3,11 @@
 use std::borrow::Cow;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use unanimo_sql::{Row, Value};
+
 use super::tables::NEVER;
-use crate::database::Row;
 use crate::inbox::{Mark, bounded};
 use crate::message::Message;
-use crate::sql::Value;
 use crate::subscriber::Unreadable;
 
 /// Maximum characters of an error that is stored.

@@ -8,11 +8,11 @@ mod tables;
 use std::time::Duration;
 
 use thiserror::Error;
+use unanimo_sql::{
+    BoxError, Connection, Database, DatabasePool, Sql, Value, begin_read_committed, with_default_timeout,
+};
 
-use crate::database::{Connection, Database};
 use crate::inbox::{Inbox, Mark};
-use crate::pool::{Pool, begin_read_committed, with_default_timeout};
-use crate::sql::{BoxError, Sql, Value};
 pub(crate) use connections::connections;
 pub use letter::{DeadLetter, to_micros};
 pub(crate) use letter::{MessageResult, RUN_COMMAND, ordering_key};
@@ -30,7 +30,7 @@ const WINDOW_PER_LETTER: i64 = 10;
 /// A message that fails repeatedly blocks only its key: later messages of that key wait behind it, in order. When an operator has retried
 /// or discarded the first message, the consumer continues with the others.
 pub struct DeadLetters<D: Database> {
-    pool: Pool<D>,
+    pool: DatabasePool<D>,
 }
 
 /// A dead letter cannot be retried or discarded.

@@ -4,17 +4,18 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime};
 
 use tokio::sync::Mutex;
+use unanimo_sql::{
+    BoxError, Connection, Database, DatabasePool, Row, Sql as _, Value, begin_read_committed,
+    with_default_timeout,
+};
 
 use super::connections::connections;
 use super::letter::{
     MessageColumns, MessageResult, dead_letter_ordering_key, excerpt, mark, read, to_micros,
 };
 use super::tables::{self, NEVER};
-use crate::database::{Connection, Database, Row};
 use crate::inbox::Inbox;
 use crate::message::Message;
-use crate::pool::{Pool, begin_read_committed, with_default_timeout};
-use crate::sql::{BoxError, Sql as _, Value};
 
 /// Lease of a claim on a key. The process renews it while it handles the key's messages. After a crash the lease expires, and another
 /// process claims the key.
@@ -22,7 +23,7 @@ pub(crate) const LEASE: Duration = Duration::from_secs(10);
 
 pub(crate) struct Queue<D: Database> {
     consumer: String,
-    pool: Pool<D>,
+    pool: DatabasePool<D>,
     /// Number of calls of `is_any_blocked`.
     check_calls: AtomicU64,
     last_check: Mutex<BlockedCheck>,
@@ -75,7 +76,7 @@ impl<D: Database> Queue<D> {
         with_default_timeout(async {
             // The connection leaves the pool, because the probe may wait for a delivery in doubt.
             let lease = self.pool.take().await?;
-            inbox.has(lease.into_connection(), message).await
+            inbox.has(lease.into_inner().connection, message).await
         })
         .await
     }

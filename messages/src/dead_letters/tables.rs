@@ -4,8 +4,7 @@
 //! first message, and its messages wait in `unanimo_dead_letters`, in order. Each change locks the key's row first, so that no message is
 //! added to a key that is being unblocked.
 
-use crate::sql::Dialect;
-use crate::statement::Statement;
+use unanimo_sql::{Dialect, Statement};
 
 /// The time of the next attempt for messages that wait for an operator.
 pub(crate) const NEVER: i64 = i64::MAX;

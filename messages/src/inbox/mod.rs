@@ -15,11 +15,9 @@ use std::time::SystemTime;
 
 use metrics::counter;
 use unanimo_core::error_chain;
+use unanimo_sql::{BoxError, Connection, Database, Dialect, Sql, TIMEOUT, Value, limit_server_waits};
 
-use crate::database::{Connection, Database};
 use crate::message::Message;
-use crate::pool::{TIMEOUT, limit_server_waits};
-use crate::sql::{BoxError, Dialect, Sql, Value};
 pub(crate) use duplicate_watch::watch_duplicates;
 pub use mark::Mark;
 pub(crate) use mark::bounded;

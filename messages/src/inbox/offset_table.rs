@@ -7,12 +7,12 @@
 use std::ops::Range;
 
 use futures::future::BoxFuture;
+use unanimo_sql::{
+    BoxError, Connection, Database, DatabasePool, Dialect, Sql, Statement, Value, begin_read_committed,
+    with_default_timeout,
+};
 
-use crate::database::{Connection, Database};
 use crate::offset::Offset;
-use crate::pool::{Pool, begin_read_committed, with_default_timeout};
-use crate::sql::{BoxError, Dialect, Sql, Value};
-use crate::statement::Statement;
 
 const POSTGRES: &str = "create table if not exists unanimo_inbox_offsets (
     consumer text collate \"C\" not null,
@@ -114,7 +114,7 @@ pub(super) async fn store(sql: &mut impl Sql, consumer: &str, offset: &Offset) -
     sql.execute(add, &values).await.map(drop)
 }
 
-impl<D: Database> OffsetTable for Pool<D> {
+impl<D: Database> OffsetTable for DatabasePool<D> {
     fn has_checkpoint<'a>(&'a self, key: OffsetKey<'a>) -> TableFuture<'a, bool> {
         Box::pin(async move { Ok(!self.query(&READ_CHECKPOINT, &key).await?.is_empty()) })
     }

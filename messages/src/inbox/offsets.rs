@@ -3,14 +3,13 @@
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use unanimo_sql::{BoxError, Database, DatabasePool, READ_COMMITTED, Value};
+
 use super::compaction_cursors::CompactionCursors;
 use super::mark::bounded;
 use super::offset_table::{OffsetKey, OffsetTable, TableFuture};
-use crate::database::Database;
 use crate::offset::Offset;
 use crate::outage::Outage;
-use crate::pool::{Pool, READ_COMMITTED};
-use crate::sql::{BoxError, Value};
 
 /// The offsets of a consumer in its database, for a subscriber. See [`Inbox::offsets`](super::Inbox::offsets).
 ///
@@ -26,7 +25,7 @@ pub struct OffsetStore {
 impl OffsetStore {
     pub(super) fn new(consumer: Arc<str>, database: impl Database) -> Self {
         Self {
-            table: Box::new(Pool::new(database, 1, READ_COMMITTED)),
+            table: Box::new(DatabasePool::new(database, 1, READ_COMMITTED)),
             checkpoints: Outage::new(
                 &consumer,
                 "cannot store a checkpoint of the offsets (consumer_tables); after a restart more messages are redelivered",

@@ -7,12 +7,11 @@ use unanimo_client::{
     AbortReason, Client, Decision, ErrorReason, IdempotencyKey, KeyError, Operation, ParticipantId,
     SubmitError,
 };
+use unanimo_sql::{BoxError, Database};
 
 use super::mark::hash;
 use super::{Inbox, Mark};
-use crate::database::Database;
 use crate::message::Message;
-use crate::sql::BoxError;
 
 /// The reason with which a branch votes No if [`Inbox::once`] has returned false.
 pub const HANDLED: &str = "the message was handled before";

@@ -5,9 +5,9 @@
 
 use std::sync::LazyLock;
 
+use unanimo_sql::{Dialect, FORCE_SYNCHRONOUS_COMMIT};
+
 use super::mark::PERIOD;
-use crate::sql::Dialect;
-use crate::statement::FORCE_SYNCHRONOUS_COMMIT;
 
 /// Number of tables: one for each day of `in_use` with the longest window, plus some spare days in which the oldest table is truncated.
 pub(super) const TABLES: i64 = 40;

@@ -1,8 +1,6 @@
 //! The deduplication window of each consumer of a database. The consumers share the tables, which keep all marks for the longest window.
 
-use crate::database::Connection;
-use crate::sql::{BoxError, Dialect, Value};
-use crate::statement::Statement;
+use unanimo_sql::{BoxError, Connection, Dialect, Statement, Value};
 
 /// The table has a row for each consumer and window length, because a consumer's processes may use different windows during an upgrade.
 const POSTGRES: &str = "create table if not exists unanimo_inbox_windows (

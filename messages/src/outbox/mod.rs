@@ -4,12 +4,11 @@ pub(crate) mod tables;
 
 use thiserror::Error;
 use unanimo_core::error_chain;
+use unanimo_sql::{BoxError, Dialect, Schema, Sql, Value};
 use unanimo_trace::Span;
 use uuid::Uuid;
 
 use crate::outbox::tables::{MARIADB_HAS_SLOTS, MARIADB_SLOTS, tables};
-use crate::schema::Schema;
-use crate::sql::{BoxError, Dialect, Sql, Value};
 
 /// Maximum characters of a topic, a key, a kind and a trace parent.
 pub const MAX_CHARACTERS: usize = 255;
@@ -126,9 +125,7 @@ impl Outbox {
         }
     }
 
-    /// Writes a message within an SQL transaction, with one statement, or two in a branch on MariaDB. A connection of a
-    /// `PostgresConnector` pipelines the statement, so a database error is returned by the connection's next call, at the latest by the
-    /// commit.
+    /// Writes a message within an SQL transaction, with one statement, or two in a branch on MariaDB.
     ///
     /// # Errors
     ///
@@ -137,7 +134,8 @@ impl Outbox {
         let headers = self.headers(event)?;
         let values @ [id, topic, key, kind, payload, trace_parent] = self.values(&headers, event);
         if sql.dialect() == Dialect::Postgres {
-            return Ok(sql.pipeline(POSTGRES, &values).await?);
+            sql.execute(POSTGRES, &values).await?;
+            return Ok(());
         }
         let transaction = sql.transaction_id();
         if transaction.is_some() {

@@ -1,6 +1,6 @@
 //! The tables of the outbox. The first columns are those that Debezium's outbox event router expects.
 
-use crate::sql::Dialect;
+use unanimo_sql::Dialect;
 
 /// The messages that the broker has not confirmed.
 ///

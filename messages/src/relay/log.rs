@@ -14,11 +14,12 @@ use tokio::time::{MissedTickBehavior, interval, sleep};
 use tokio_util::task::AbortOnDropHandle;
 use unanimo_core::error_chain;
 use unanimo_core::participant::Backoff;
-use unanimo_postgres::{Connector, LogEvent, Replication, Sql};
+use unanimo_sql::postgres::connector::Connector;
+use unanimo_sql::postgres::replication::{LogEvent, Replication};
+use unanimo_sql::postgres::sql::Sql;
+use unanimo_sql::{BoxError, with_timeout};
 
-use crate::database::with_timeout;
 use crate::outbox::tables::PUBLICATION;
-use crate::sql::BoxError;
 
 /// Timeout for the start of the replication, which waits for running transactions.
 const START_TIMEOUT: Duration = Duration::from_secs(600);

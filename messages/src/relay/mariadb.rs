@@ -18,13 +18,13 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
-use unanimo_mariadb::Connector;
+use unanimo_sql::mariadb::connector::Connector;
+use unanimo_sql::{BoxError, Dialect};
 
 use crate::outbox::tables::tables;
 use crate::relay::options::{RelayError, RelayOptions};
 use crate::relay::queues::{OutboxRow, Refusal};
 use crate::relay::store::{OutboxDatabase, Page, READ_ONLY, Store};
-use crate::sql::{BoxError, Dialect};
 use connection::list;
 use gaps::{Gaps, RowUse};
 

@@ -24,6 +24,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
 use unanimo_core::error_chain;
 use unanimo_core::participant::Backoff;
+use unanimo_sql::BoxError;
 
 use crate::outbox::header_problem;
 use crate::publisher::Publisher;
@@ -31,7 +32,6 @@ use crate::relay::any_publisher::AnyPublisher;
 use crate::relay::metrics::RelayMetrics;
 use crate::relay::session::RelaySession;
 use crate::relay::store::OutboxDatabase;
-use crate::sql::BoxError;
 
 pub use options::{RelayError, RelayOptions};
 pub use refusals::Refusals;

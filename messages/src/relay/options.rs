@@ -6,8 +6,7 @@ use std::time::Duration;
 
 use thiserror::Error;
 use unanimo_core::error_chain;
-
-use crate::sql::BoxError;
+use unanimo_sql::BoxError;
 
 /// Options of a relay. Start from [`RelayOptions::new`] and change fields.
 #[derive(Clone)]

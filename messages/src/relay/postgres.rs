@@ -15,19 +15,17 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tokio_postgres::Row as SqlRow;
 use tokio_postgres::types::{FromSqlOwned, ToSql};
-use unanimo_postgres::{Connector, Sql};
+use unanimo_sql::postgres::connector::Connector;
+use unanimo_sql::postgres::sql::Sql;
+use unanimo_sql::{BoxError, Dialect, POSTGRES_READ_COMMITTED, with_timeout};
 
-use crate::database::with_timeout;
 use crate::message::Message;
 use crate::outbox::tables::tables;
-use crate::pool::POSTGRES_READ_COMMITTED;
 use crate::relay::log::Log;
 use crate::relay::options::{RelayError, RelayOptions};
 use crate::relay::queues::{OutboxRow, Refusal};
 use crate::relay::refused_messages::RefusedMessage;
 use crate::relay::store::{OutboxDatabase, Page, READ_ONLY, Store};
-use crate::schema;
-use crate::sql::{BoxError, Dialect};
 
 /// Timeout of a statement, and of a new connection. The driver's `connect_timeout` covers only the TCP handshake, which the kernel
 /// completes even for a frozen server.
@@ -239,7 +237,11 @@ impl OutboxDatabase for PostgresDatabase {
             .query(LIMIT_IDLE_SESSION, &[&idle_timeout.as_millis().to_string()])
             .await?;
         for table in tables(Dialect::Postgres) {
-            let statements = format!("select {};\n{}", schema::LOCK, table.statements.join(";\n"));
+            let statements = format!(
+                "select {};\n{}",
+                unanimo_sql::schema::LOCK,
+                table.statements.join(";\n")
+            );
             let created = self.connector.create_table(&outbox.sql, table.name, &statements);
             with_timeout(TIMEOUT, created).await?;
         }

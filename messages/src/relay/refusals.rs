@@ -3,12 +3,13 @@
 use std::collections::HashMap;
 
 #[cfg(feature = "mariadb")]
+use unanimo_sql::BoxError;
+
 use crate::relay::mariadb::{MariaDbDatabase, MariaDbOutbox};
 use crate::relay::options::{RelayError, RelayOptions};
 #[cfg(feature = "postgres")]
 use crate::relay::postgres::{PostgresDatabase, PostgresOutbox};
 use crate::relay::refused_messages::RefusedMessage;
-use crate::sql::BoxError;
 
 /// The messages of an outbox that the broker has refused, for operators. Works with or without a running relay.
 ///

@@ -11,6 +11,7 @@ use tokio::sync::watch;
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 use unanimo_core::participant::Backoff;
+use unanimo_sql::BoxError;
 
 use crate::causes::Causes;
 use crate::publisher::PublishError;
@@ -18,7 +19,6 @@ use crate::relay::any_publisher::AnyPublisher;
 use crate::relay::metrics::RelayMetrics;
 use crate::relay::queues::{OutboxRow, PublishOutcome, Queues};
 use crate::relay::store::Store;
-use crate::sql::BoxError;
 
 /// Maximum messages in one read.
 const PAGE: usize = 512;

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::time::Instant;
+use unanimo_sql::BoxError;
 
 use crate::relay::queues::{OutboxRow, Refusal};
-use crate::sql::BoxError;
 
 /// The error that makes a relay disconnect from a demoted primary.
 pub(crate) const READ_ONLY: &str = "the server has become read-only, as after a switchover";

@@ -18,13 +18,12 @@ use std::time::Duration;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::select;
+use unanimo_sql::{BoxError, Connection, Database, Sql};
 
 use crate::consumer::{Consumer, ConsumerOptions};
-use crate::database::{Connection, Database};
 use crate::inbox::Inbox;
 use crate::message::Message;
 use crate::outbox::header_problem;
-use crate::sql::{BoxError, Sql};
 use crate::subscriber::Subscriber;
 use command::Command;
 pub use command::is_command;

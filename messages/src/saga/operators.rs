@@ -4,17 +4,18 @@ use std::time::SystemTime;
 
 use bytes::Bytes;
 use thiserror::Error;
+use unanimo_sql::{
+    BoxError, Connection as _, Database, DatabasePool, Row, Sql, Value, begin_read_committed,
+    with_default_timeout,
+};
 
 use super::command::Command;
 use super::record::{Record, Status};
 use super::tables;
-use crate::database::{Connection as _, Database, Row};
 use crate::dead_letters::{
     NEVER, command_ordering_key, connections, from_micros, message_ordering_key, retry_ordering_key,
     to_micros,
 };
-use crate::pool::{Pool, begin_read_committed, with_default_timeout};
-use crate::sql::{BoxError, Sql, Value};
 
 /// The sagas of one kind, for operators.
 ///
@@ -23,7 +24,7 @@ use crate::sql::{BoxError, Sql, Value};
 /// to the saga, but not its steps.
 pub struct Sagas<D: Database> {
     saga: String,
-    pool: Pool<D>,
+    pool: DatabasePool<D>,
 }
 
 /// A saga as operators see it.

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use unanimo_sql::BoxError;
 
 use super::record::{Record, Status};
 use super::step::{Action, Step};
 use crate::dead_letters::NEVER;
-use crate::sql::BoxError;
 
 /// After this time the timer resends a command, because a broker may have lost it, or an operator may have discarded it. The timeout is
 /// long, because the backlog of a slow consumer may also delay a command. But a resent command may repeat a call, so the timeout stays

@@ -4,8 +4,7 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
-
-use crate::sql::BoxError;
+use unanimo_sql::BoxError;
 
 /// The result of a step or a compensation.
 #[derive(Clone, Debug, PartialEq, Eq)]

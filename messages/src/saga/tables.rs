@@ -2,12 +2,10 @@
 
 use std::time::Duration;
 
+use unanimo_sql::{BoxError, Connection, Dialect, Row, Schema, Sql, Statement, Value};
+
 use super::plan::after;
 use super::record::{Record, Status};
-use crate::database::{Connection, Row};
-use crate::schema::Schema;
-use crate::sql::{BoxError, Dialect, Sql, Value};
-use crate::statement::Statement;
 
 /// `begun` counts the inserts of a saga, so that MariaDB reports a duplicate insert as a change.
 const POSTGRES: [&str; 3] = [

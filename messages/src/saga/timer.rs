@@ -4,6 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
+use unanimo_sql::{
+    BoxError, Connection as _, Database, DatabasePool, Sql as _, Value, begin_read_committed,
+    with_default_timeout,
+};
 
 use super::Saga;
 use super::command::Command;
@@ -11,11 +15,8 @@ use super::operators::send_command;
 use super::plan::{RESEND_TIMEOUT, after};
 use super::record::now;
 use super::tables;
-use crate::database::{Connection as _, Database};
 use crate::dead_letters::{command_ordering_key, connections, is_blocked};
 use crate::outage::Outage;
-use crate::pool::{Pool, begin_read_committed, with_default_timeout};
-use crate::sql::{BoxError, Sql as _, Value};
 
 /// Interval at which a process looks for sagas that are due.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -27,7 +28,7 @@ const BATCH: i64 = 1000;
 
 pub(super) struct SagaTimer<D: Database, S> {
     saga: Arc<Saga<D::Connection, S>>,
-    pool: Pool<D>,
+    pool: DatabasePool<D>,
 }
 
 impl<D: Database, S> SagaTimer<D, S> {

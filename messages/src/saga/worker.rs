@@ -11,6 +11,7 @@ use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use unanimo_core::error_chain;
+use unanimo_sql::{BoxError, Connection as _, Database, Dialect, Sql as _, limit_server_waits, with_timeout};
 
 use super::command::Command;
 use super::plan::after;
@@ -19,13 +20,10 @@ use super::step::{Action, Progress};
 use super::tables;
 use super::{STORE_TIMEOUT, Saga};
 use crate::consumer::{PermanentError, guard};
-use crate::database::{Connection as _, Database, with_timeout};
 use crate::dead_letters::{command_ordering_key, excerpt, is_retry_requested};
 use crate::inbox::{Inbox, Mark};
 use crate::message::Message;
 use crate::outbox::MAX_PAYLOAD;
-use crate::pool::limit_server_waits;
-use crate::sql::{BoxError, Dialect, Sql as _};
 
 /// After a deadlock MariaDB rolls back the whole transaction, but the step may ignore the error and continue. Without autocommit its next
 /// statement begins another transaction. The new transaction lacks the savepoint, so releasing the savepoint fails, and nothing is
@@ -267,12 +265,7 @@ impl<D: Database, S: Serialize + DeserializeOwned + Send + 'static> Worker<D, S>
         let (progress, sql) = match self.saga.plan.action(record)? {
             None => (Ok(Progress::Done), Some(sql)),
             Some(Action::Transaction(run)) => {
-                let running = async {
-                    let progress = run(&mut sql, &mut state).await?;
-                    // Flushes here, so that the wait for a pipelined message counts towards the step's timeout, and its error fails the
-                    // step.
-                    sql.flush().await.map(|()| progress)
-                };
+                let running = async { run(&mut sql, &mut state).await };
                 let progress = guard("the step", self.step_timeout, running).await;
                 (progress, Some(sql))
             }

@@ -24,5 +24,4 @@ pub(crate) use pending_sync::{PendingCommit, PendingSync};
 pub(crate) use restore::HoldRestorer;
 pub use stuck::{NotSetAside, SettleError, StuckBranch, StuckCall};
 pub(crate) use stuck::{Release, StuckBranches};
-pub use supervisor::panic_text;
 pub(crate) use supervisor::{CallSupervisor, truncate_reason};

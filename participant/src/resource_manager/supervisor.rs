@@ -1,6 +1,5 @@
 //! Failure handling for all calls of the resource manager: errors, panics, retries with backoff, and fail-stop (R10).
 
-use std::any::Any;
 use std::error::Error;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -207,7 +206,7 @@ impl CallSupervisor {
             }
             Ok(Err(ResourceError::Failed { source })) => return Err(CallFailure::Failed(source)),
             Err(panic) => {
-                let message = truncate(panic_text(panic.as_ref()).to_owned(), ERROR_BYTES);
+                let message = truncate(unanimo_core::panic_text(panic.as_ref()).to_owned(), ERROR_BYTES);
                 CallFailure::Panicked(format!("the resource manager panicked: {message}"))
             }
         };
@@ -224,14 +223,6 @@ impl CallSupervisor {
         }
         Err(failure)
     }
-}
-
-/// The message of a caught panic.
-#[must_use]
-pub fn panic_text(panic: &(dyn Any + Send)) -> &str {
-    let text = panic.downcast_ref::<&str>().copied();
-    text.or_else(|| panic.downcast_ref::<String>().map(String::as_str))
-        .unwrap_or("without a message")
 }
 
 /// An error of the resource manager with its causes, within [`ERROR_BYTES`].

@@ -1,14 +1,10 @@
 //! The log names the cause of a fault, and does not grow with the number of affected transactions.
 
-use std::fmt;
-use std::future::{pending, ready};
 use std::time::Duration;
 
-use futures::FutureExt as _;
 use futures::future::join_all;
 use tokio::time::Instant;
 use unanimo_client::Client;
-use unanimo_participant::database::LoginWatch;
 
 use crate::interactive::call;
 use crate::support::{Call, Failure, Log, World, eventually, transaction};
@@ -64,16 +60,4 @@ async fn a_client_logs_a_hold_limit_once_and_failed_aborts_with_a_rate_limit() {
     .await;
     assert_eq!(log.count("releases its work before"), 1);
     assert_rate_limited(&log, "cannot abort", begun);
-}
-
-#[tokio::test]
-async fn the_first_login_error_is_logged_even_after_a_cancelled_login() {
-    let (log, _capturing) = Log::start();
-    let watch = LoginWatch::default();
-    assert_eq!(watch.record(pending::<fmt::Result>()).now_or_never(), None);
-    let error = Err(fmt::Error);
-    for (login, lines) in [(error, 1), (error, 1), (Ok(()), 1), (error, 2)] {
-        assert_eq!(watch.record(ready(login)).await, login);
-        assert_eq!(log.count("cannot open a database connection"), lines);
-    }
 }

@@ -11,8 +11,9 @@ use tonic::ConnectError;
 use tonic::transport::{Channel, Endpoint};
 use tower::{BoxError, ServiceExt as _, service_fn};
 use unanimo_core::ParticipantId;
+use unanimo_dial::resolve_host;
 
-use super::{BadAddress, Keepalive, resolve_host};
+use super::{BadAddress, Keepalive};
 
 /// Creates channels to addresses. Injected, so that the same code runs on real sockets and in a simulated network.
 pub trait Connector: Send + Sync + 'static {
@@ -97,4 +98,29 @@ pub(super) async fn connect_tcp(endpoint: &Endpoint) -> Result<TcpStream, BoxErr
     tcp.set_keepalive_retries(endpoint.get_tcp_keepalive_retries());
     tcp.set_connect_timeout(endpoint.get_connect_timeout());
     Ok(tcp.oneshot(endpoint.uri().clone()).await?.into_inner())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_channel_connects_to_the_cached_address() {
+        use crate::v1::{GetOutcomeRequest, coordinator_client::CoordinatorClient};
+
+        let listener = tokio::net::TcpListener::bind("127.0.0.2:0").await.unwrap();
+        unanimo_dial::cache_addresses("slow.localhost", vec![([127, 0, 0, 2], 0).into()]);
+        let mut connector = TcpConnector::default();
+        connector.keepalive.connect_timeout = std::time::Duration::from_secs(60);
+        let channel = connector.channel(&format!(
+            "slow.localhost:{}",
+            listener.local_addr().unwrap().port()
+        ));
+        let mut client = CoordinatorClient::new(channel.unwrap());
+        tokio::select! {
+            biased;
+            accepted = listener.accept() => drop(accepted.unwrap()),
+            answer = client.get_outcome(GetOutcomeRequest::default()) => panic!("{answer:?}"),
+        }
+    }
 }

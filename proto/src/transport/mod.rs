@@ -15,7 +15,6 @@ mod incoming;
 mod keepalive;
 mod layers;
 mod log_limiter;
-mod resolver;
 mod size;
 mod tls;
 
@@ -30,9 +29,5 @@ pub use keepalive::Keepalive;
 pub use layers::arrival::{ArrivalLayer, ArrivalService};
 pub use layers::deadline::{Deadline, DeadlineLayer, DeadlineService};
 pub use layers::peer::{Peer, PeerLayer, PeerService};
-pub use resolver::resolve_host;
 pub use size::{MAX_MESSAGE_BYTES, TooLarge, check_size};
-pub use tls::{
-    ClientCertificate, ClientCertificateError, Credentials, CredentialsError, KeyPair, PlainText, Socket,
-    TlsConnector, certificate_refused,
-};
+pub use tls::{Credentials, CredentialsError, PlainText, Socket, TlsConnector, certificate_refused};

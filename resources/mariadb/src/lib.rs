@@ -57,7 +57,6 @@ mod bindings;
 mod branch;
 mod checks;
 mod connections;
-mod connector;
 mod flavor;
 mod hold_table;
 mod journal;
@@ -71,20 +70,16 @@ mod table;
 mod xa;
 mod xa_branch;
 
-pub use checks::ServerError;
-#[doc(hidden)]
-pub use connections::checked::CheckedConnection;
-pub use connections::connection::ConnectionError;
-pub use connections::failure::BoxError;
-pub use connections::sql::Sql;
-pub use connections::tls::TlsError;
-pub use connector::Connector;
-#[doc(hidden)]
-pub use connector::SessionKey;
-pub use manager::{ConnectError, MariaDb};
+pub use manager::MariaDb;
 pub use mysql_async;
 pub use options::MariaDbOptions;
 pub use reservation::{Holds, Reservation, Reservations};
 pub use unanimo_core::{HoldId, Vote};
-pub use unanimo_participant::database::{ClientCertificateError, WrongSetting};
+pub use unanimo_sql::mariadb::connection_string::ConnectError;
+pub use unanimo_sql::mariadb::connector::Connector;
+pub use unanimo_sql::mariadb::server_error::ServerError;
+pub use unanimo_sql::mariadb::sql::Sql;
+pub use unanimo_sql::mariadb::target::ConnectionError;
+pub use unanimo_sql::mariadb::tls::TlsError;
+pub use unanimo_sql::{BoxError, ClientCertificateError, WrongSetting};
 pub use xa::Xa;

@@ -1,56 +1,20 @@
 //! Connects to a server, checks it, and makes it a resource manager: with reservations or with XA.
 
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use mysql_async::Opts;
-use thiserror::Error;
-use unanimo_core::error_chain;
 use unanimo_participant::ParticipantOptions;
-use unanimo_participant::database::pool_size;
+use unanimo_sql::mariadb::connection_string::{ConnectError, parse};
+use unanimo_sql::pool_size;
 
 use crate::branch::database::{Database, Promises};
-use crate::checks::{ServerError, check, check_xa, with_check_timeout};
-use crate::connections::connection::{ConnectionError, Target};
-use crate::connections::tls::{TlsError, tls};
-use crate::connections::tls_files::split_url;
+use crate::checks::{check, check_xa, with_check_timeout};
+use crate::connections::connection::Target;
 use crate::names::{Incarnation, Names};
 use crate::options::MariaDbOptions;
 use crate::reservation::{Reservation, Reservations};
 use crate::sweep::spawn_sweeps;
 use crate::xa::Xa;
 use crate::xa_branch::XaBranches;
-
-/// The database cannot be used.
-#[derive(Debug, Error)]
-pub enum ConnectError {
-    /// The connection string is wrong.
-    #[error("cannot parse the connection string: {}", error_chain(.0))]
-    Url(#[from] mysql_async::UrlError),
-    /// The connection string cannot be parsed, probably because its password contains a question mark.
-    #[error(
-        "cannot parse the connection string, which has an @ after a question mark: write %3F for a question mark in a password"
-    )]
-    UnescapedPassword,
-    /// The connection string has no database.
-    #[error("the connection string names no database: mariadb://user@host/DATABASE")]
-    NoDatabase,
-    /// The CA certificates or the client certificate cannot be used.
-    #[error(transparent)]
-    Tls(#[from] TlsError),
-    /// The server cannot be reached, or refuses the connection.
-    #[error("cannot connect to MariaDB: {0}")]
-    Connection(#[from] ConnectionError),
-    /// The start check has failed, or has found an unsuitable version, setting or privilege.
-    #[error(transparent)]
-    Server(#[from] ServerError),
-    /// XA was requested for a participant without a data folder. Such a participant shares its journal with other processes through the
-    /// database, but they could not read a record in a prepared XA branch, whose changes are invisible until the decision.
-    #[error(
-        "XA needs a participant with a data folder: configure one (ParticipantOptions::new), or use MariaDb::reservation"
-    )]
-    XaWithoutFolder,
-}
 
 /// A MariaDB or MySQL server that can keep the promises of a participant. Two methods turn it into the participant's resource manager.
 ///
@@ -65,30 +29,6 @@ pub struct MariaDb {
     options: MariaDbOptions,
     names: Names,
     target: Arc<Target>,
-}
-
-/// Parses a connection string. Also returns the name of the database.
-pub(crate) fn parse(
-    url: &str,
-    issuers: Option<&Path>,
-    password_file: Option<PathBuf>,
-) -> Result<(Target, String), ConnectError> {
-    let url = match url.strip_prefix("mariadb:") {
-        Some(rest) => format!("mysql:{rest}"),
-        None => url.to_owned(),
-    };
-    let (url, files) = split_url(&url).map_err(TlsError::from)?;
-    let opts = Opts::from_url(&url).map_err(|error| match url.split_once('?') {
-        // The driver's error would quote the rest of the password as an unknown setting.
-        Some((_, settings)) if settings.contains('@') => ConnectError::UnescapedPassword,
-        _ => error.into(),
-    })?;
-    let database = opts.db_name().filter(|name| !name.is_empty());
-    let database = database.ok_or(ConnectError::NoDatabase)?.to_owned();
-    let issuers = issuers.or(files.issuers.as_deref()).map(Path::to_owned);
-    let tls = tls(&opts, &url, issuers.as_deref(), &files)?;
-    let target = Target::new(opts, tls, issuers, files.client_certificate, password_file);
-    Ok((target, database))
 }
 
 impl MariaDb {
@@ -180,7 +120,7 @@ mod tests {
     fn a_password_with_a_question_mark_is_not_quoted() {
         for settings in ["", "?ssl_cert=/a&ssl_key=/b"] {
             let url = format!("mariadb://a:12?secret@db/shop{settings}");
-            let error = error_chain(&parse(&url, None, None).err().unwrap());
+            let error = unanimo_core::error_chain(&parse(&url, None, None).err().unwrap());
             assert!(!error.contains("secret") && error.contains("%3F"), "{error}");
         }
         assert!(parse("mariadb://a@localhost/shop?socket=/run/mariadb@shop", None, None).is_ok());

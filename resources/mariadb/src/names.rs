@@ -3,14 +3,12 @@
 use std::fmt;
 
 use unanimo_participant::{Bytes, ClusterId, ParticipantId, TransactionId};
+pub(crate) use unanimo_sql::mariadb::target::LOCKS;
 
 use crate::flavor::Flavor;
 
 /// Maximum length of the name of a lock, and of each part of an XA id.
 const NAME_BYTES: usize = 64;
-
-/// Number of lock names available to a participant's connections, each of which holds one named lock.
-pub(crate) const LOCKS: u32 = 1000;
 
 /// A table whose column `number` counts from 1 to [`LOCKS`]. A sequence table would need a privilege for the whole database.
 pub(crate) fn lock_numbers() -> String {

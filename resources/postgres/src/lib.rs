@@ -46,7 +46,6 @@ struct Readme;
 mod branch;
 mod checks;
 mod connections;
-mod connector;
 mod database;
 mod hold_table;
 mod journal;
@@ -58,7 +57,6 @@ mod names;
 mod options;
 mod promise_age;
 mod promise_kind;
-mod replication;
 mod reservation;
 mod reservation_table;
 mod row_key;
@@ -66,21 +64,18 @@ mod scope;
 mod server;
 
 pub use branch::operation::Queries;
-pub use checks::error::ServerError;
-pub use connections::connection_string::{Roots, Trust, UrlError, urls};
-pub use connections::driver::{BoxError, Cause, Driver};
-pub use connections::sql::{Sql, TokioPostgres};
-pub use connections::target::ConnectionError;
-pub use connections::tls::TlsError;
-#[doc(hidden)]
-pub use connections::tls::{read_key_pair, read_root_pem};
-#[doc(hidden)]
-pub use connector::Connector;
-pub use manager::{ConnectError, Postgres, PostgresManager};
+pub use manager::{Postgres, PostgresManager};
 pub use options::PostgresOptions;
-#[doc(hidden)]
-pub use replication::{LogEvent, Replication};
 pub use reservation::{Holds, Reservation, Reservations};
 pub use tokio_postgres;
 pub use unanimo_core::{HoldId, Vote};
-pub use unanimo_participant::database::{ClientCertificate, ClientCertificateError, WrongSetting};
+pub use unanimo_sql::postgres::connection_string::{Roots, Trust, UrlError, urls};
+pub use unanimo_sql::postgres::connector::ConnectError;
+pub use unanimo_sql::postgres::driver::{Cause, Driver};
+pub use unanimo_sql::postgres::server_error::ServerError;
+pub use unanimo_sql::postgres::sql::{Sql, TokioPostgres};
+pub use unanimo_sql::postgres::target::ConnectionError;
+pub use unanimo_sql::postgres::tls::TlsError;
+#[doc(hidden)]
+pub use unanimo_sql::postgres::tls::{read_key_pair, read_root_pem};
+pub use unanimo_sql::{BoxError, ClientCertificate, ClientCertificateError, WrongSetting};

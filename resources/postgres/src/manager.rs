@@ -4,26 +4,25 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde::de::DeserializeOwned;
-use thiserror::Error;
 use tokio::sync::oneshot;
 use unanimo_core::Vote;
-use unanimo_participant::database::{Handlers, is_ticket, pool_size};
+use unanimo_participant::database::{Handlers, is_ticket};
 use unanimo_participant::shared_journal::SharedJournal;
 use unanimo_participant::{
     BindingTable, Bytes, Durable, Enlistment, JoinError, LockHolder, ParticipantOptions, Preparation,
     ResourceError, ResourceManager, TransactionId,
 };
+use unanimo_sql::pool_size;
+use unanimo_sql::postgres::connector::ConnectError;
 
 use crate::branch::operation::{self, BoxedQueries, Queries, Run};
 use crate::checks::check::{check, check_pooler, check_row_key};
-use crate::checks::error::ServerError;
 use crate::checks::start::StartCheck;
-use crate::connections::connection_string::{ConnectionString, UrlError};
+use crate::connections::connection_string::ConnectionString;
 use crate::connections::driver::{Driver, create_driver};
 use crate::connections::pool::Pool;
 use crate::connections::sql::TokioPostgres;
-use crate::connections::target::{ConnectionError, Target, with_setup_timeout};
-use crate::connections::tls::TlsError;
+use crate::connections::target::{Target, with_setup_timeout};
 use crate::database::{Database, PreparedJournal};
 use crate::limits::ProcessDemand;
 use crate::names::{Incarnation, Names};
@@ -35,23 +34,6 @@ use crate::server::Server;
 
 /// Upper bound of the operation timeout, because `Duration::MAX` overflows an instant.
 const MAX_OPERATION_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
-
-/// The database cannot be used.
-#[derive(Debug, Error)]
-pub enum ConnectError {
-    /// The connection string is wrong.
-    #[error(transparent)]
-    Url(#[from] UrlError),
-    /// The CA certificates or the client certificate cannot be used.
-    #[error(transparent)]
-    Tls(#[from] TlsError),
-    /// The server cannot be reached, or refuses the connection.
-    #[error("cannot connect to PostgreSQL: {0}")]
-    Connection(#[from] ConnectionError),
-    /// A startup check of the server has failed.
-    #[error(transparent)]
-    Server(#[from] ServerError),
-}
 
 /// The resource manager of a service with a PostgreSQL database and the driver `D`. Clones share its connections.
 pub struct PostgresManager<D: Driver> {

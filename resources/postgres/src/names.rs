@@ -3,6 +3,7 @@
 use std::fmt;
 
 use unanimo_participant::{Bytes, ClusterId, ParticipantId, TransactionId};
+pub(crate) use unanimo_sql::postgres::quoting::{identifier, literal};
 
 use crate::row_key::RowKey;
 
@@ -143,15 +144,6 @@ fn fnv1a(text: &str) -> u64 {
     })
 }
 
-/// An SQL string literal, which does not depend on `standard_conforming_strings`.
-pub(crate) fn literal(text: &str) -> String {
-    let quoted = text.replace('\'', "''");
-    match text.contains('\\') {
-        false => format!("'{quoted}'"),
-        true => format!("E'{}'", quoted.replace('\\', "\\\\")),
-    }
-}
-
 /// A statement with its parameters `$1` to `$9` as literals.
 pub(crate) fn with_literals(statement: &str, parameters: &[&str]) -> String {
     let mut parts = statement.split('$');
@@ -166,11 +158,6 @@ pub(crate) fn with_literals(statement: &str, parameters: &[&str]) -> String {
         text += rest;
     }
     text
-}
-
-/// A quoted SQL identifier.
-pub(crate) fn identifier(name: &str) -> String {
-    format!("\"{}\"", name.replace('"', "\"\""))
 }
 
 #[cfg(test)]

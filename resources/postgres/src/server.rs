@@ -64,7 +64,7 @@ type QueryResult = Result<Vec<SimpleQueryRow>, tokio_postgres::Error>;
 
 impl Server {
     pub(crate) fn new(names: Names, pool: Pool<TokioPostgres>) -> Self {
-        let (for_records, for_heartbeats) = (pool.sibling(1), pool.sibling(1).ignoring_standbys());
+        let (for_records, for_heartbeats) = (pool.sibling(1), pool.sibling_ignoring_standbys(1));
         Self {
             names,
             pool,
@@ -75,7 +75,7 @@ impl Server {
 
     /// The size of the pool for decisions and lookups.
     pub(crate) fn connections(&self) -> usize {
-        self.pool.size
+        self.pool.size()
     }
 
     /// Opens the connection for records in advance, because operations may take the server's last free connections.
@@ -232,7 +232,7 @@ impl Server {
         );
         let mut executed = Self::execute_on(pool, &end).await?;
         // A kill often follows a lost connection, and the same cause may have broken all idle connections of this pool.
-        for _ in 0..pool.size {
+        for _ in 0..pool.size() {
             match &executed {
                 Err(error) if is_lost(error) => executed = Self::execute_on(pool, &end).await?,
                 _ => break,

@@ -4,13 +4,11 @@ use std::time::{Duration, SystemTime};
 
 use mysql_async::Conn;
 use mysql_async::prelude::{FromRow, Queryable as _};
+use unanimo_sql::{BoxError, check_usable, with_timeout};
 
-use crate::database::with_timeout;
-use crate::drivers::check_usable;
 use crate::message::Message;
 use crate::relay::queues::{OutboxRow, Refusal};
 use crate::relay::refused_messages::RefusedMessage;
-use crate::sql::BoxError;
 
 /// Timeout of a statement.
 const TIMEOUT: Duration = Duration::from_secs(60);

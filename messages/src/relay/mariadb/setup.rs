@@ -1,10 +1,10 @@
 //! Prepares a MariaDB server for a relay: creates missing tables, and checks settings and privileges. A refusal names the remedy.
 
 use unanimo_core::error_chain;
+use unanimo_sql::BoxError;
 
 use super::connection::MariaDbOutbox;
 use crate::outbox::tables::Table;
-use crate::sql::BoxError;
 
 /// The table does not exist.
 const NO_TABLE: u16 = 1146;

@@ -9,11 +9,11 @@ use std::time::Duration;
 use tokio::sync::{Notify, Semaphore, oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
-use unanimo_messages::border::Pool;
 use unanimo_messages::{
     BoxError, Connection, Consumer, ConsumerOptions, Database, Delivery, Dialect, Inbox, Message, Row, Sql,
     SubscribeError, Subscriber, Value,
 };
+use unanimo_sql::DatabasePool;
 
 use super::broker::{Broker, Subscription};
 use super::session::{Service, Session};
@@ -53,8 +53,8 @@ pub(crate) async fn until_empty(broker: &Broker) {
 }
 
 /// The connections of a process's handlers.
-fn pool<D: Database>(database: D) -> Arc<Pool<D>> {
-    Arc::new(Pool::new(database, quick().parallel, "do 0"))
+fn pool<D: Database>(database: D) -> Arc<DatabasePool<D>> {
+    Arc::new(DatabasePool::new(database, quick().parallel, "do 0"))
 }
 
 /// A process of a consumer whose handlers fail before and after their commit.

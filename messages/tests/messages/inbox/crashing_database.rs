@@ -90,16 +90,6 @@ impl Sql for CrashingSession {
         self.limit.count_call().await;
         done
     }
-
-    async fn pipeline(&mut self, statement: &'static str, values: &[Value<'_>]) -> Result<(), BoxError> {
-        let done = self.session.pipeline(statement, values).await;
-        self.limit.count_call().await;
-        done
-    }
-
-    async fn flush(&mut self) -> Result<(), BoxError> {
-        self.session.flush().await
-    }
 }
 
 impl Connection for CrashingSession {

@@ -56,8 +56,8 @@ async fn a_step_that_cannot_end_is_compensated_at_its_deadline() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_step_whose_pipelined_message_fails_times_out() {
-    let shop = Shop::start(World::new(Dialect::Postgres, "saga_pipelined").await).await;
+async fn a_step_whose_message_fails_times_out() {
+    let shop = Shop::start(World::new(Dialect::Postgres, "saga_refused_message").await).await;
     shop.world
         .run("alter table unanimo_outbox add check (aggregatetype <> 'refused')")
         .await;

@@ -65,20 +65,6 @@ impl Sql for Session {
             Self::MariaDb(connection) => connection.execute(statement, values).await,
         }
     }
-
-    async fn pipeline(&mut self, statement: &'static str, values: &[Value<'_>]) -> Result<(), BoxError> {
-        match self {
-            Self::Postgres(connection) => connection.pipeline(statement, values).await,
-            Self::MariaDb(connection) => connection.pipeline(statement, values).await,
-        }
-    }
-
-    async fn flush(&mut self) -> Result<(), BoxError> {
-        match self {
-            Self::Postgres(connection) => connection.flush().await,
-            Self::MariaDb(connection) => connection.flush().await,
-        }
-    }
 }
 
 impl Connection for Session {

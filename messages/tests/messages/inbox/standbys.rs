@@ -3,9 +3,9 @@
 use local_processes::PostgresServer;
 use tokio::select;
 use tokio::task::block_in_place;
-use unanimo_messages::border::Pool;
 use unanimo_messages::saga::{CallKeys, Progress, Saga, Step, create_saga_tables};
 use unanimo_messages::{BoxError, Connection as _, Database, Dialect, Outbox, Sql as _};
+use unanimo_sql::DatabasePool;
 
 use super::sagas::{Checkout, Order};
 use super::world::World;
@@ -56,7 +56,7 @@ async fn abandoned_commits_do_not_use_up_the_connections_of_the_server() {
 async fn abandon_commits(world: &World, database: impl Database) {
     const STALLED: &str = "select count(*) from pg_stat_activity \
                            where wait_event = 'SyncRep' and query_start < now() - interval '1 second'";
-    let pool = Pool::new(database, 2, "");
+    let pool = DatabasePool::new(database, 2, "");
     // Opens and closes both connections, so that the pool treats each later connection as a replacement, and checks the standbys.
     drop((pool.take().await.unwrap(), pool.take().await.unwrap()));
     let standby = AbsentStandby::require(&world.url).await;

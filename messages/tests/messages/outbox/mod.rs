@@ -5,7 +5,7 @@ mod broker;
 mod drivers;
 mod mariadb;
 mod order;
-mod pipelining;
+mod postgres_connection;
 mod postgres_log;
 mod relay;
 mod support;

@@ -10,9 +10,9 @@ use rustls::version::TLS13;
 use rustls::{CertificateError, ClientConfig, Error, NamedGroup, RootCertStore, ServerConfig};
 use unanimo_core::access::{Principal, Role};
 use unanimo_core::{ClusterId, Timestamp};
+use unanimo_dial::pem::check_key;
 
 use super::files::{CredentialsError, Files};
-use super::pem::check_key;
 use super::revocation_list::RevocationList;
 use super::verifier::{Side, Verifier};
 use crate::certificate::{Certificate, RoleTable};

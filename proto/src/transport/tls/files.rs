@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use sha2::{Digest as _, Sha256};
 use thiserror::Error;
+use unanimo_dial::pem;
 
-use super::pem;
 use crate::certificate::BadEntry;
 
 /// File with the certificates of the trusted authorities.

@@ -4,19 +4,16 @@
 //! are never resumed, because a resumed one is not checked against the current authorities.
 
 mod admission;
-mod client_certificate;
 mod config;
 mod connector;
 mod credentials;
 mod files;
 mod handshake;
-mod pem;
 mod revocation_list;
 mod socket;
 mod tls_servers;
 mod verifier;
 
-pub use client_certificate::{ClientCertificate, ClientCertificateError, KeyPair};
 pub use connector::{PlainText, TlsConnector};
 pub use credentials::Credentials;
 pub use files::CredentialsError;

@@ -19,7 +19,7 @@ use crate::connections::deadline::{
     TIMEOUT, statement_timed_out, try_with_timeout, unavailable, with_timeout,
 };
 use crate::connections::failure::Failure;
-use crate::connections::pool::Pool;
+use crate::connections::pool::{ParticipantDialer, Pool};
 use crate::connections::session::{BEGIN, ROLLBACK, Session, Start};
 use crate::flavor::{Flavor, YEAR};
 use crate::journal::{Journal, tables};
@@ -95,7 +95,17 @@ impl Database {
         );
         // Read committed takes no gap locks, which would block other reservations.
         let finishing = format!("{holds}; set session transaction isolation level read committed");
-        let pool = |settings, size: usize| Pool::new(Arc::clone(&target), names.clone(), settings, size);
+        let pool = |settings, size: usize| {
+            let (target, names) = (Arc::clone(&target), names.clone());
+            Pool::new(
+                ParticipantDialer {
+                    target,
+                    names,
+                    settings,
+                },
+                size,
+            )
+        };
         Self {
             branches: Branches::default(),
             holds: pool(holds, options.connections),

@@ -6,7 +6,7 @@ use std::time::Duration;
 use mysql_async::prelude::Queryable as _;
 use mysql_async::{Conn, Row};
 use tokio::time::timeout;
-use unanimo_participant::database::WrongSetting;
+use unanimo_sql::WrongSetting;
 
 use super::error::ServerError;
 use super::tables::{account, create_tables};

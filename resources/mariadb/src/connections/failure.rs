@@ -7,9 +7,7 @@ use unanimo_core::{BUSY, causes, error_chain};
 use unanimo_participant::database::log_sql_fault;
 use unanimo_participant::shared_journal::UNREGISTERED;
 use unanimo_participant::{ResourceError, TransactionId};
-
-/// Any error.
-pub type BoxError = Box<dyn Error + Send + Sync>;
+pub(crate) use unanimo_sql::BoxError;
 
 /// `XAER_NOTA`.
 const UNKNOWN_BRANCH: u16 = 1397;

@@ -2,6 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use mysql_async::prelude::{FromRow, Queryable as _};
 use mysql_async::{Params, Row};
@@ -23,6 +24,10 @@ pub(crate) const RELEASE_GUARD: &str = "release savepoint unanimo_guard";
 /// Rolls back an SQL transaction in which a service's method has run. Also unlocks tables, because the locks of `LOCK TABLES` survive a
 /// plain rollback, and would stay on the idle connection.
 pub(crate) const ROLLBACK: &str = "rollback; unlock tables";
+
+/// A connection that was idle for less than this is assumed to be open, without a check. Servers keep idle connections for at least a
+/// second.
+const MAX_UNCHECKED_IDLE: Duration = Duration::from_millis(500);
 
 /// How an SQL transaction begins.
 #[derive(Clone, Copy)]
@@ -63,7 +68,7 @@ impl Session {
         mut lease: Lease,
         start: Start<'_>,
     ) -> Result<(Self, Vec<R>), Failure> {
-        let has_begun = std::mem::take(&mut lease.has_begun);
+        let has_begun = std::mem::take(&mut lease.has_begun) && lease.idle_time() < MAX_UNCHECKED_IDLE;
         let session = Self {
             lease,
             is_stale: AtomicBool::new(false),
@@ -235,19 +240,19 @@ impl Session {
 
     /// Keeps the connection's slot in the pool taken, even after this session is dropped.
     pub(crate) fn permit(&self) -> Arc<OwnedSemaphorePermit> {
-        Arc::clone(&self.lease.permit)
+        self.lease.permit()
     }
 
     /// Returns the connection to the pool, unless it is stale. The SQL transaction must have ended.
-    pub(crate) fn end(self) {
-        if !self.is_stale.into_inner() {
+    pub(crate) fn end(mut self) {
+        if !self.is_stale.into_inner() && self.lease.is_reusable() {
             self.lease.release();
         }
     }
 
     /// Closes the connection. A prepared branch stays at the server.
     pub(crate) async fn close(self) {
-        self.lease.close().await;
+        self.lease.into_inner().close().await;
     }
 
     fn connection(&self) -> Result<OwnedMutexGuard<CheckedConnection>, Failure> {

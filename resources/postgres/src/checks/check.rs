@@ -1,7 +1,7 @@
 //! Checks a server before a participant relies on it.
 
 use tokio_postgres::error::SqlState;
-use unanimo_participant::database::WrongSetting;
+use unanimo_sql::WrongSetting;
 
 use super::error::ServerError;
 use super::tables::create_all;

@@ -2,9 +2,10 @@
 
 pub(crate) mod bindings;
 pub(crate) mod check;
-pub(crate) mod error;
 pub(crate) mod failover;
 pub(crate) mod other_schemas;
 pub(crate) mod start;
 pub(crate) mod sweep;
 pub(crate) mod tables;
+
+pub(crate) use unanimo_sql::postgres::server_error as error;

@@ -6,11 +6,10 @@ use tokio_postgres::error::SqlState;
 use unanimo_core::{BUSY, causes};
 use unanimo_participant::database::log_sql_fault;
 use unanimo_participant::{ResourceError, TransactionId};
+use unanimo_sql::postgres::error_codes::TRANSACTION_TIMEOUTS;
+pub(crate) use unanimo_sql::postgres::error_codes::{has_code, has_state, is_read_only};
 
 use super::driver::{BoxError, Cause, Driver};
-
-/// The errors with which the server ends a session whose transaction was idle, or open, for too long.
-const TRANSACTION_TIMEOUTS: [&str; 2] = ["25P03", "25P04"];
 
 /// Why an operation or a statement failed.
 #[derive(Debug)]
@@ -101,22 +100,6 @@ pub(crate) fn log_if_fault<D: Driver>(transaction: TransactionId, error: &BoxErr
     }
 }
 
-/// Logs an error that has ended a connection between two statements. A timeout is a warning, because the next statement only reports a
-/// closed connection.
-pub(super) fn log_loss(error: &tokio_postgres::Error) {
-    let is_timeout = error
-        .code()
-        .is_some_and(|code| TRANSACTION_TIMEOUTS.contains(&code.code()));
-    let error = unanimo_core::error_chain(error);
-    match is_timeout {
-        true => tracing::warn!(
-            %error,
-            "PostgreSQL rolled back an open transaction; shorten it, or raise transaction_timeout or the idle timeout"
-        ),
-        false => tracing::debug!(%error, "connection to PostgreSQL lost"),
-    }
-}
-
 /// Whether a statement has too few or too many parameters, which sqlx does not check. A pooler reports lost connections with the same code.
 fn has_wrong_parameters<D: Driver>(error: &(dyn Error + 'static)) -> bool {
     is_raised_by::<D>(error, "exec_bind_message", &SqlState::PROTOCOL_VIOLATION)
@@ -150,20 +133,4 @@ pub(crate) fn is_type_mismatch<D: Driver>(error: &(dyn Error + 'static)) -> bool
     // No such assignment, cast, or operator; "cache lookup failed for type".
     const CODES: [&str; 4] = ["42804", "42846", "42883", "XX000"];
     matches!(causes(error).find_map(D::cause), Some(Cause::Server { code, .. }) if CODES.contains(&&*code))
-}
-
-/// Whether the server's error is in the chain of a driver's error, and has this `SQLSTATE`.
-pub(crate) fn has_state<D: Driver>(error: &BoxError, state: &SqlState) -> bool {
-    let cause = causes(&**error).find_map(D::cause);
-    matches!(cause, Some(Cause::Server { code, .. }) if code == state.code())
-}
-
-/// Whether the server refused a statement with this code.
-pub(crate) fn has_code(error: &tokio_postgres::Error, code: &SqlState) -> bool {
-    error.code() == Some(code)
-}
-
-/// Whether the server refused a statement because it is read-only.
-pub(crate) fn is_read_only(error: &tokio_postgres::Error) -> bool {
-    has_code(error, &SqlState::READ_ONLY_SQL_TRANSACTION)
 }

@@ -108,7 +108,7 @@ impl<D: Driver> Sessions<D> {
     }
 
     pub(super) fn hold_connections(&self) -> usize {
-        self.holds.size
+        self.holds.size()
     }
 
     pub(super) fn decision_pool(&self) -> &Pool<D> {

@@ -5,7 +5,8 @@ use std::fs;
 use local_processes::PostgresServer;
 use unanimo_core::error_chain;
 use unanimo_participant::ResourceManager as _;
-use unanimo_postgres::{Connector, PostgresOptions};
+use unanimo_postgres::PostgresOptions;
+use unanimo_sql::postgres::connector::Connector;
 
 use crate::driver::Postgres;
 use crate::support::{World, commit, fresh_folder, take_seat, transaction, yes};

@@ -3,7 +3,7 @@
 use std::fs;
 
 use unanimo_participant::{Preparation, ResourceError, ResourceManager as _};
-use unanimo_postgres::Connector;
+use unanimo_sql::postgres::connector::Connector;
 
 use crate::driver::Postgres;
 use crate::support::{Plan, SERVER, Script, World, commit, no, take_seat, transaction, yes};

@@ -6,7 +6,8 @@ use local_processes::PostgresServer;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
 use unanimo_participant::ResourceManager as _;
-use unanimo_postgres::{ConnectError, Connector, PostgresOptions, ServerError};
+use unanimo_postgres::{ConnectError, PostgresOptions, ServerError};
+use unanimo_sql::postgres::connector::Connector;
 
 use crate::driver::Postgres;
 use crate::log;

@@ -7,7 +7,8 @@ use std::time::Duration;
 use local_processes::{PostgresServer, rerun_test};
 use tokio::time::{Instant, interval};
 use unanimo_participant::ResourceManager as _;
-use unanimo_postgres::{Connector, Driver as _, Roots, Trust};
+use unanimo_postgres::{Driver as _, Roots, Trust};
+use unanimo_sql::postgres::connector::Connector;
 
 use crate::driver::{ACCEPTS_OTHER_NAMES, Driver, Postgres};
 use crate::support::{Plan, Plans, SERVER, TIMEOUT, World, fresh_folder, yes};

@@ -1,0 +1,174 @@
+//! The login of a replication session at one host, with TLS and password.
+
+use bytes::{Buf as _, Bytes, BytesMut};
+use postgres_protocol::authentication::{md5_hash, sasl};
+use postgres_protocol::message::frontend;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::{TcpStream, UnixStream};
+use tokio_postgres::Config;
+use tokio_postgres::config::{Host, SslMode, TargetSessionAttrs};
+use tokio_postgres::tls::{MakeTlsConnect, TlsConnect as _};
+use tokio_postgres_rustls::MakeRustlsConnect;
+
+use crate::postgres::driver::BoxError;
+use crate::postgres::replication::{Replication, Socket, malformed, refusal};
+
+/// The server's requests for authentication.
+const OK: u32 = 0;
+const PASSWORD: u32 = 3;
+const MD5: u32 = 5;
+const SASL: u32 = 10;
+const SASL_CONTINUE: u32 = 11;
+const SASL_FINAL: u32 = 12;
+
+impl Replication {
+    /// Connects to the first host in `config`. Refuses a read-only server if the connection string has `target_session_attrs=read-write`.
+    pub async fn connect(config: &Config, tls: Option<&MakeRustlsConnect>) -> Result<Self, BoxError> {
+        let socket = open(config).await?;
+        let name = match config.get_hosts().first() {
+            Some(Host::Tcp(name)) => name.as_str(),
+            _ => "",
+        };
+        let socket = match tls.filter(|_| config.get_ssl_mode() != SslMode::Disable) {
+            Some(tls) => encrypt(socket, config.get_ssl_mode(), tls, name).await?,
+            None => socket,
+        };
+        let mut session = Self {
+            socket,
+            received: BytesMut::new(),
+            position: 0,
+        };
+        session.log_in(config).await?;
+        if config.get_target_session_attrs() == TargetSessionAttrs::ReadWrite
+            && session.run("SHOW transaction_read_only").await? == "on"
+        {
+            return Err(
+                "the server is read-only, but the connection string has target_session_attrs=read-write"
+                    .into(),
+            );
+        }
+        Ok(session)
+    }
+
+    async fn log_in(&mut self, config: &Config) -> Result<(), BoxError> {
+        let user = config.get_user().ok_or("the connection string names no user")?;
+        let mut parameters = vec![
+            ("client_encoding", "UTF8"),
+            ("user", user),
+            ("replication", "database"),
+        ];
+        let others = [
+            ("database", config.get_dbname()),
+            ("options", config.get_options()),
+            ("application_name", config.get_application_name()),
+        ];
+        parameters.extend(
+            others
+                .into_iter()
+                .filter_map(|(name, value)| Some((name, value?))),
+        );
+        self.send(|message| frontend::startup_message(parameters, message))
+            .await?;
+        self.authenticate(user, config).await?;
+        loop {
+            match self.receive().await? {
+                (b'E', content) => return Err(refusal(&content)),
+                (b'Z', _) => return Ok(()),
+                // Ignores `ParameterStatus` and `BackendKeyData`, the key for cancel requests.
+                _ => {}
+            }
+        }
+    }
+
+    async fn authenticate(&mut self, user: &str, config: &Config) -> Result<(), BoxError> {
+        let (request, data) = self.receive_auth_request().await?;
+        if request == OK {
+            return Ok(());
+        }
+        let password = config
+            .get_password()
+            .ok_or("the server requires a password, but none is configured")?;
+        match request {
+            PASSWORD => {
+                self.send(|message| frontend::password_message(password, message))
+                    .await?;
+            }
+            MD5 => {
+                let salt = data.get(..4).and_then(|salt| salt.try_into().ok());
+                let hash = md5_hash(user.as_bytes(), password, salt.ok_or_else(malformed)?);
+                self.send(|message| frontend::password_message(hash.as_bytes(), message))
+                    .await?;
+            }
+            SASL => self.authenticate_scram(password, &data).await?,
+            _ => return Err("the server requests an unknown authentication method".into()),
+        }
+        match self.receive_auth_request().await? {
+            (OK, _) => Ok(()),
+            _ => Err(malformed()),
+        }
+    }
+
+    /// Authenticates by SCRAM, in which the server also proves that it knows the password.
+    async fn authenticate_scram(&mut self, password: &[u8], mechanisms: &[u8]) -> Result<(), BoxError> {
+        let mut mechanisms = mechanisms.split(|byte| *byte == 0);
+        if !mechanisms.any(|name| name == sasl::SCRAM_SHA_256.as_bytes()) {
+            return Err("the server does not offer SCRAM-SHA-256".into());
+        }
+        let mut scram = sasl::ScramSha256::new(password, sasl::ChannelBinding::unsupported());
+        self.send(|message| frontend::sasl_initial_response(sasl::SCRAM_SHA_256, scram.message(), message))
+            .await?;
+        let (SASL_CONTINUE, data) = self.receive_auth_request().await? else {
+            return Err(malformed());
+        };
+        scram.update(&data)?;
+        self.send(|message| frontend::sasl_response(scram.message(), message))
+            .await?;
+        let (SASL_FINAL, data) = self.receive_auth_request().await? else {
+            return Err(malformed());
+        };
+        Ok(scram.finish(&data)?)
+    }
+
+    /// Receives the server's next authentication request: its code and its data.
+    async fn receive_auth_request(&mut self) -> Result<(u32, Bytes), BoxError> {
+        match self.receive().await? {
+            (b'R', mut content) if content.len() >= 4 => Ok((content.get_u32(), content)),
+            (b'E', content) => Err(refusal(&content)),
+            _ => Err(malformed()),
+        }
+    }
+}
+
+async fn open(config: &Config) -> Result<Socket, BoxError> {
+    let port = *config.get_ports().first().unwrap_or(&5432);
+    let stream = match (config.get_hostaddrs().first(), config.get_hosts().first()) {
+        (Some(address), _) => TcpStream::connect((*address, port)).await?,
+        (None, Some(Host::Tcp(name))) => TcpStream::connect((name.as_str(), port)).await?,
+        (None, Some(Host::Unix(folder))) => {
+            let socket = folder.join(format!(".s.PGSQL.{port}"));
+            return Ok(Box::new(UnixStream::connect(socket).await?));
+        }
+        (None, None) => return Err("the connection string names no host".into()),
+    };
+    stream.set_nodelay(true)?;
+    Ok(Box::new(stream))
+}
+
+async fn encrypt(
+    mut socket: Socket,
+    mode: SslMode,
+    tls: &MakeRustlsConnect,
+    name: &str,
+) -> Result<Socket, BoxError> {
+    let mut request = BytesMut::new();
+    frontend::ssl_request(&mut request);
+    socket.write_all(&request).await?;
+    socket.flush().await?;
+    match socket.read_u8().await? {
+        b'S' => {}
+        _ if mode == SslMode::Prefer => return Ok(socket),
+        _ => return Err("the server does not support TLS".into()),
+    }
+    let connector = MakeTlsConnect::<Socket>::make_tls_connect(&mut tls.clone(), name)?;
+    Ok(Box::new(connector.connect(socket).await?))
+}
