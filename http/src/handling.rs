@@ -17,7 +17,7 @@ use tower::Service;
 use unanimo_core::error_chain;
 use unanimo_core::participant::Backoff;
 use unanimo_messages::{BoxError, Database};
-use unanimo_sql::DatabaseLease;
+use unanimo_sql::loan::{Loan, LoanError};
 
 use crate::caller::Caller;
 use crate::cipher::CipherError;
@@ -27,8 +27,8 @@ use crate::refusal::Refusal;
 use crate::request_locks::RequestLocks;
 use crate::request_log::RequestLog;
 use crate::response::StoredResponse;
-use crate::store::{Claim, ClaimError, Store, roll_back, roll_back_failure};
-use crate::transaction::Loan;
+use crate::store::{Claim, ClaimError, Store, roll_back_failure};
+use crate::transaction::offer;
 
 /// Initial and maximum backoff between attempts to claim a key that another process holds.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(5);
@@ -146,8 +146,8 @@ impl<D: Database> RequestHandler<D> {
         if let Some(stored) = &*outcome {
             return Ok(stored.replay(&identity)?);
         }
-        let lease = match self.claim(&identity, deadline).await? {
-            Claim::Granted(lease) => lease,
+        let loan = match self.claim(&identity, deadline).await? {
+            Claim::Granted(loan) => loan,
             Claim::Answered(stored) => {
                 let stored = outcome.insert(Arc::new(stored));
                 return Ok(stored.replay(&identity)?);
@@ -155,7 +155,7 @@ impl<D: Database> RequestHandler<D> {
             Claim::Held => return Err(Refusal::InProgress.into()),
         };
 
-        let loan = Loan::new(lease).lend(&mut parts.extensions);
+        let loan = offer(loan, &mut parts.extensions);
         parts.extensions.insert(identity.key.clone());
         let request = Request::from_parts(parts, Body::from(content));
         let (parts, content) = self.run(handler, request).await?;
@@ -232,30 +232,30 @@ impl<D: Database> RequestHandler<D> {
         content: Bytes,
     ) -> Result<(Response<Body>, Option<StoredResponse>), Refusal> {
         let stored = StoredResponse::new(identity.fingerprint, &parts, content.clone());
-        let end = End::of(&parts, loan.is_used());
+        let end = End::of(&parts, loan.is_lent());
         let response = Response::from_parts(parts, Body::from(content));
-        let lease = match end {
-            End::Commit => loan.lease,
+        let loan = match end {
+            End::Commit => loan,
             End::Refuse => {
-                roll_back(loan.lease).await;
+                loan.roll_back().await;
                 // The rollback has released the key, so another process may have claimed it. Then this request returns that process's
                 // response, so that all duplicate requests get the same one.
                 match self.claim(identity, self.deadline()).await? {
-                    Claim::Granted(lease) => lease,
+                    Claim::Granted(loan) => loan,
                     Claim::Answered(other) => return Ok((other.replay(identity)?, Some(other))),
                     Claim::Held => return Err(Refusal::InProgress),
                 }
             }
             End::Forget => {
-                let rolling_back = match response.status().is_server_error() && loan.is_used() {
-                    true => tokio::spawn(roll_back_failure(loan.lease)),
-                    false => tokio::spawn(roll_back(loan.lease)),
+                let rolling_back = match response.status().is_server_error() && loan.is_lent() {
+                    true => tokio::spawn(roll_back_failure(loan)),
+                    false => tokio::spawn(loan.roll_back()),
                 };
                 let _ = timeout(ROLLBACK_WAIT, rolling_back).await;
                 return Ok((response, None));
             }
         };
-        match self.commit(lease, identity, &stored).await? {
+        match self.commit(loan, identity, &stored).await? {
             None => Ok((response, Some(stored))),
             Some(other) => Ok((other.replay(identity)?, Some(other))),
         }
@@ -265,21 +265,22 @@ impl<D: Database> RequestHandler<D> {
     /// returns that response.
     async fn commit(
         &self,
-        lease: DatabaseLease<D::Connection>,
+        loan: Loan<D::Connection>,
         identity: &Identity,
         stored: &StoredResponse,
     ) -> Result<Option<StoredResponse>, Refusal> {
-        let Err(error) = self.store.commit(lease, identity, stored).await else {
+        let Err(error) = self.store.commit(loan, identity, stored).await else {
             return Ok(None);
         };
         // Another process may have stored a response, or the commit may have succeeded and its reply been lost. The claim may wait,
         // because the transaction of the failed commit may still hold the key.
         match self.claim(identity, self.deadline()).await {
             Ok(Claim::Answered(other)) => Ok(Some(other)),
-            Ok(Claim::Granted(lease)) => {
-                roll_back(lease).await;
+            Ok(Claim::Granted(loan)) => {
+                loan.roll_back().await;
                 Err(self.log_and_refuse(&error))
             }
+            Err(Refusal::LostResponse) => Err(Refusal::LostResponse),
             Ok(Claim::Held) | Err(_) => Err(self.log_and_refuse(&error)),
         }
     }
@@ -323,14 +324,21 @@ impl<D: Database> RequestHandler<D> {
                     CipherError::Damaged | CipherError::Encryption => Refusal::LostResponse,
                 }
             }
-            Some(ClaimError::NoConnection) => {
-                self.log.report_overload("connections");
-                Refusal::Busy
-            }
-            None => {
-                self.log.report_database_error(error);
-                Refusal::Unavailable
-            }
+            None => match error.downcast_ref() {
+                Some(LoanError::NoConnection) => {
+                    self.log.report_overload("connections");
+                    Refusal::Busy
+                }
+                Some(LoanError::Ended) => {
+                    self.log
+                        .report_fault("request rolled back; fix the handler", error);
+                    Refusal::Unavailable
+                }
+                None => {
+                    self.log.report_database_error(error);
+                    Refusal::Unavailable
+                }
+            },
         }
     }
 }
@@ -379,7 +387,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_refusal_is_final_once_the_transaction_is_used() {
+    fn a_refusal_is_final_once_the_transaction_is_lent() {
         for (status, header, before, after) in [
             (200, "location", "commit", "commit"),
             (202, "retry-after", "commit", "commit"),

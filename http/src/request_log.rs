@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use unanimo_core::error_chain;
 use unanimo_messages::BoxError;
 use unanimo_messages::border::FailureLog;
+use unanimo_sql::redact::redacted_chain;
 
 #[derive(Default)]
 pub(crate) struct RequestLog {
@@ -18,7 +18,7 @@ impl RequestLog {
     pub(crate) fn report_database_error(&self, error: &BoxError) {
         if let Some(omitted) = self.database.admit() {
             tracing::warn!(
-                error = error_chain(&**error),
+                error = redacted_chain(&**error),
                 omitted,
                 "database error in a request; the client must retry"
             );
@@ -28,7 +28,7 @@ impl RequestLog {
     /// Logs a failure that a retry does not fix.
     pub(crate) fn report_fault(&self, event: &str, error: &BoxError) {
         if let Some(omitted) = self.faults.admit() {
-            tracing::error!(error = error_chain(&**error), omitted, "{event}");
+            tracing::error!(error = redacted_chain(&**error), omitted, "{event}");
         }
     }
 

@@ -2,7 +2,6 @@
 
 use std::any::type_name;
 use std::ops::{Deref, DerefMut};
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 
 use axum::extract::FromRequestParts;
@@ -13,21 +12,13 @@ use thiserror::Error;
 use tokio::sync::{Mutex, OwnedMutexGuard};
 use unanimo_messages::Connection;
 use unanimo_messages::border::FailureLog;
-use unanimo_sql::DatabaseLease;
+use unanimo_sql::loan::Loan;
 
 /// The SQL transaction of a request. The handler's changes are committed together with the response, or not at all.
 ///
-/// It is an extractor for axum, and gives access to the connection. The handler must not end the transaction: neither with `COMMIT` or
-/// `ROLLBACK` nor, on MariaDB, with `start_transaction` or DDL, which commit implicitly. After a failed statement the handler should
-/// return, because the server may have rolled back and released the request's key. Then another process can run the handler for a duplicate
-/// request. With sqlx the handler must return after a failed or cancelled `begin`, because later statements may commit individually.
+/// It is an extractor for axum, and gives access to the connection. The handler may change its role, schema and settings: the next request
+/// does not see them. If the handler ends the transaction itself, the request fails.
 pub struct Transaction<C: Connection>(OwnedMutexGuard<Loan<C>>);
-
-/// A connection that is lent to the handler.
-pub(crate) struct Loan<C> {
-    pub(crate) lease: DatabaseLease<C>,
-    is_used: AtomicBool,
-}
 
 /// The handler cannot get a transaction.
 #[derive(Debug, Error)]
@@ -61,40 +52,24 @@ impl<C: Connection> Transaction<C> {
     }
 }
 
-impl<C: Connection> Loan<C> {
-    pub(crate) fn new(lease: DatabaseLease<C>) -> Self {
-        Self {
-            lease,
-            is_used: AtomicBool::new(false),
-        }
-    }
-
-    /// Lends the connection to the handler of a request, until the returned value is dropped.
-    pub(crate) fn lend(self, request: &mut Extensions) -> Arc<Mutex<Self>> {
-        let loan = Arc::new(Mutex::new(self));
-        request.insert(Arc::downgrade(&loan));
-        loan
-    }
-
-    /// Whether the handler has used the connection.
-    pub(crate) fn is_used(&self) -> bool {
-        self.is_used.load(Ordering::Relaxed)
-    }
+/// Offers a transaction to the handler of a request, until the returned value is dropped.
+pub(crate) fn offer<C: Connection>(loan: Loan<C>, request: &mut Extensions) -> Arc<Mutex<Loan<C>>> {
+    let loan = Arc::new(Mutex::new(loan));
+    request.insert(Arc::downgrade(&loan));
+    loan
 }
 
 impl<C: Connection> Deref for Transaction<C> {
     type Target = C;
 
     fn deref(&self) -> &C {
-        self.0.is_used.store(true, Ordering::Relaxed);
-        &self.0.lease.connection
+        self.0.lend_shared()
     }
 }
 
 impl<C: Connection> DerefMut for Transaction<C> {
     fn deref_mut(&mut self) -> &mut C {
-        self.0.is_used.store(true, Ordering::Relaxed);
-        &mut self.0.lease.connection
+        self.0.lend()
     }
 }
 

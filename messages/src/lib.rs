@@ -42,7 +42,7 @@ pub mod border {
 }
 
 pub use bytes::Bytes;
-pub use consumer::{Consumer, ConsumerOptions};
+pub use consumer::{Consumer, ConsumerOptions, MessageHandler};
 pub use dead_letters::{DeadLetter, DeadLetterError, DeadLetters};
 #[cfg(feature = "transactions")]
 pub use inbox::HANDLED;

@@ -3,8 +3,8 @@
 use std::mem::take;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use unanimo_core::error_chain;
 use unanimo_sql::BoxError;
+use unanimo_sql::redact::redacted_chain;
 
 use crate::causes::Causes;
 
@@ -40,7 +40,7 @@ impl Outage {
                 Some(value)
             }
             Err(error) => {
-                let error = error_chain(&*error);
+                let error = redacted_chain(&*error);
                 if self.causes().add(&error) {
                     tracing::warn!(%consumer, %error, "{}", self.event);
                 }

@@ -8,7 +8,7 @@ use serde_json::json;
 use tokio::net::TcpListener;
 use unanimo_client::Client;
 use unanimo_messages::{
-    BoxError, Connection as _, Consumer, Database as _, Inbox, Message, PostgresConnector,
+    BoxError, Consumer, Database as _, Inbox, Message, PostgresConnection, PostgresConnector,
     create_consumer_tables,
 };
 use unanimo_messages_nats::{NatsOptions, NatsSubscriber, Start};
@@ -76,34 +76,27 @@ pub async fn record(sql: &mut Sql, order: Option<Order>) -> Result<Vote, BoxErro
 /// Handles the messages about received payments.
 #[derive(Clone)]
 struct Mailer {
-    database: PostgresConnector,
-    inbox: Inbox,
     http: HttpClient,
     mails: String,
 }
 
 impl Mailer {
-    async fn send_mail(self, received: Message) -> Result<(), BoxError> {
-        let mut sql = self.database.connect().await?;
-        sql.begin().await?;
-        if self.inbox.once(&mut sql, &received).await? {
-            let find = "select customer, item, quantity from orders where id = $1";
-            let order = sql.query_opt(find, &[&received.key]).await?;
-            // The payment service may learn the decision before this service does. The error makes the consumer retry the message.
-            let order = order.ok_or("the order is not committed here yet")?;
-            let (customer, item, quantity): (String, String, i32) =
-                (order.get(0), order.get(1), order.get(2));
-            let mail = json!({
-                "customer": customer,
-                "content": format!("Thank you for your order: {quantity} {item}."),
-            });
-            // The message's key is the id of the order's transaction. If the process crashes before the local commit, the call is
-            // retried with the same key.
-            self.http.call(&self.mails, &received.key, &mail).await?;
-            let note = "update orders set paid = $2, mailed = clock_timestamp() where id = $1";
-            sql.execute(note, &[&received.key, &received.time]).await?;
-        }
-        sql.commit().await
+    async fn send_mail(self, sql: &mut PostgresConnection, received: Message) -> Result<(), BoxError> {
+        let find = "select customer, item, quantity from orders where id = $1";
+        let order = sql.query_opt(find, &[&received.key]).await?;
+        // The payment service may learn the decision before this service does. The error makes the consumer retry the message.
+        let order = order.ok_or("the order is not committed here yet")?;
+        let (customer, item, quantity): (String, String, i32) = (order.get(0), order.get(1), order.get(2));
+        let mail = json!({
+            "customer": customer,
+            "content": format!("Thank you for your order: {quantity} {item}."),
+        });
+        // The message's key is the id of the order's transaction. If the process crashes before the local commit, the call is
+        // retried with the same key.
+        self.http.call(&self.mails, &received.key, &mail).await?;
+        let note = "update orders set paid = $2, mailed = clock_timestamp() where id = $1";
+        sql.execute(note, &[&received.key, &received.time]).await?;
+        Ok(())
     }
 }
 
@@ -138,19 +131,18 @@ pub async fn run(settings: OrderServiceSettings) -> Result<(), BoxError> {
     let mut options = NatsOptions::new(&settings.broker);
     // The first payment may be received before this service subscribes.
     options.start = Some(Start::First);
-    let inbox = Inbox::new("mailer");
     let mailer = Mailer {
-        database: database.clone(),
-        inbox: inbox.clone(),
         http: HttpClient::default(),
         mails: settings.mails,
     };
     let subscriber = NatsSubscriber::new(options, RECEIVED, "mailer");
-    let consumer = Consumer::new(inbox, subscriber, database);
+    let consumer = Consumer::new(Inbox::new("mailer"), subscriber, database);
+    let handler =
+        async move |sql: &mut PostgresConnection, received: Message| mailer.send_mail(sql, received).await;
     tokio::select! {
         served = participant.serve(listener, pending()) => served?,
         served = axum::serve(customers, router) => served?,
-        () = consumer.run(move |received| mailer.send_mail(received), pending()) => {}
+        () = consumer.run_in_transaction(handler, pending()) => {}
     }
     Ok(())
 }

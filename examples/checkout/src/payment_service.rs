@@ -6,7 +6,7 @@ use std::future::pending;
 use serde::{Deserialize, Serialize};
 use tokio::net::TcpListener;
 use unanimo_messages::{
-    BoxError, Connection as _, Consumer, Database as _, Event, Inbox, Message, Outbox, PostgresConnector,
+    BoxError, Consumer, Database as _, Event, Inbox, Message, Outbox, PostgresConnection, PostgresConnector,
     Relay, RelayOptions, create_consumer_tables,
 };
 use unanimo_messages_nats::{NatsOptions, NatsPublisher, NatsSubscriber, Start};
@@ -76,31 +76,25 @@ async fn promise(sql: &mut Sql, payment: Payment) -> Result<Vote, BoxError> {
 /// Handles the messages about payments to charge.
 #[derive(Clone)]
 struct Cashier {
-    database: PostgresConnector,
-    inbox: Inbox,
     http: HttpClient,
     charges: String,
 }
 
 impl Cashier {
-    async fn charge(self, due: Message) -> Result<(), BoxError> {
+    async fn charge(self, sql: &mut PostgresConnection, due: Message) -> Result<(), BoxError> {
         let payment: Payment = serde_json::from_slice(&due.payload)?;
-        let mut sql = self.database.connect().await?;
-        sql.begin().await?;
-        if self.inbox.once(&mut sql, &due).await? {
-            // The message's key is the id of the order's transaction. If the process crashes before the local commit, the call is
-            // retried with the same key.
-            self.http.call(&self.charges, &due.key, &payment).await?;
-            let note = "update payments set charged = clock_timestamp() where id = $1";
-            sql.execute(note, &[&due.key]).await?;
-            let event = Event {
-                key: &due.key,
-                kind: "PaymentReceived",
-                payload: b"",
-            };
-            Outbox::new(RECEIVED).send(&mut sql, event).await?;
-        }
-        sql.commit().await
+        // The message's key is the id of the order's transaction. If the process crashes before the local commit, the call is
+        // retried with the same key.
+        self.http.call(&self.charges, &due.key, &payment).await?;
+        let note = "update payments set charged = clock_timestamp() where id = $1";
+        sql.execute(note, &[&due.key]).await?;
+        let event = Event {
+            key: &due.key,
+            kind: "PaymentReceived",
+            payload: b"",
+        };
+        Outbox::new(RECEIVED).send(sql, event).await?;
+        Ok(())
     }
 }
 
@@ -128,17 +122,19 @@ pub async fn run(settings: PaymentServiceSettings) -> Result<(), BoxError> {
     let mut options = NatsOptions::new(&settings.broker);
     // The first payment may be due before this service subscribes.
     options.start = Some(Start::First);
-    let inbox = Inbox::new("cashier");
     let cashier = Cashier {
-        database: database.clone(),
-        inbox: inbox.clone(),
         http: HttpClient::default(),
         charges: settings.charges,
     };
-    let consumer = Consumer::new(inbox, NatsSubscriber::new(options, DUE, "cashier"), database);
+    let consumer = Consumer::new(
+        Inbox::new("cashier"),
+        NatsSubscriber::new(options, DUE, "cashier"),
+        database,
+    );
+    let handler = async move |sql: &mut PostgresConnection, due: Message| cashier.charge(sql, due).await;
     tokio::select! {
         served = participant.serve(listener, pending()) => served?,
-        () = consumer.run(move |due| cashier.charge(due), pending()) => {}
+        () = consumer.run_in_transaction(handler, pending()) => {}
     }
     Ok(())
 }

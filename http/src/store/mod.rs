@@ -12,8 +12,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use thiserror::Error;
 use tokio::time::Instant;
-use unanimo_messages::{BoxError, Connection, Database, Dialect, Sql as _, Value};
-use unanimo_sql::{DatabaseLease, DatabasePool, with_default_timeout};
+use unanimo_messages::{BoxError, Connection, Database, Dialect, Value};
+use unanimo_sql::loan::{Isolation, Lender, Loan};
+use unanimo_sql::with_default_timeout;
 
 use crate::cipher::CipherError;
 use crate::identity::{Identity, KeyId};
@@ -23,7 +24,7 @@ use crate::response::StoredResponse;
 /// The server's timeouts exceed the layer's timeout by this margin, so that the layer times out first, and can still reply.
 const MARGIN: Duration = Duration::from_secs(1);
 
-/// The maximum timeout that both servers accept.
+/// Caps the timeout, so that times derived from it cannot overflow.
 const MAX_TIMEOUT: Duration = Duration::from_secs(20 * 24 * 60 * 60);
 
 /// Maximum retention in seconds, because the servers cannot subtract a much longer interval from a timestamp.
@@ -33,7 +34,7 @@ const MAX_RETENTION: i64 = 100 * 365 * 24 * 60 * 60;
 const DELETE_BATCH: u64 = 1000;
 
 pub(crate) struct Store<D: Database> {
-    pool: DatabasePool<D>,
+    lender: Lender<D>,
     /// Statement and idle transaction timeout. When it expires, the server releases the keys of a crashed process.
     server_timeout: Duration,
     /// How long responses are kept, in seconds.
@@ -49,13 +50,11 @@ pub(crate) enum ClaimError {
     EndedByHandler,
     #[error("cannot decrypt the stored response with the id {id:032x}")]
     Unreadable { id: u128, source: CipherError },
-    #[error("all connections are in use")]
-    NoConnection,
 }
 
 pub(crate) enum Claim<C> {
     /// This connection's transaction has claimed the key.
-    Granted(DatabaseLease<C>),
+    Granted(Loan<C>),
     /// The key has a response.
     Answered(StoredResponse),
     /// Another transaction holds the key.
@@ -65,9 +64,10 @@ pub(crate) enum Claim<C> {
 impl<D: Database> Store<D> {
     pub(crate) fn new(database: D, options: &IdempotencyOptions) -> Self {
         let retention = i64::try_from(options.retention.as_secs());
+        let server_timeout = options.time_limit.saturating_add(MARGIN).min(MAX_TIMEOUT);
         Self {
-            pool: DatabasePool::new(database, options.connections, mariadb::SESSION),
-            server_timeout: options.time_limit.saturating_add(MARGIN).min(MAX_TIMEOUT),
+            lender: Lender::new(database, options.connections, server_timeout),
+            server_timeout,
             retention: retention.map_or(MAX_RETENTION, |seconds| seconds.min(MAX_RETENTION)),
         }
     }
@@ -81,30 +81,35 @@ impl<D: Database> Store<D> {
         // Pinned, because moving a future copies it, and the drivers' futures are large.
         let claimed = pin!(async {
             loop {
-                let lease = self.pool.take_until(deadline).await?;
-                let mut lease = self.set_timeouts(lease.ok_or(ClaimError::NoConnection)?).await?;
-                let sql = &mut lease.connection;
-                let state = match sql.dialect() {
-                    Dialect::Postgres => postgres::claim(sql, &request.id, self.server_timeout).await,
-                    Dialect::MariaDb => mariadb::claim(sql, request, self.expiry()).await,
+                let mut loan = self.lender.lease(deadline).await?;
+                let state = match loan.dialect() {
+                    Dialect::Postgres => postgres::claim(&mut loan, &request.id).await,
+                    Dialect::MariaDb => mariadb::claim(&mut loan, request, self.expiry()).await,
                 };
                 let claim = match state {
-                    Ok(KeyState::Acquired) => return Ok(Claim::Granted(lease)),
+                    Ok(KeyState::Acquired) => return Ok(Claim::Granted(loan)),
                     Ok(KeyState::Answered(record)) => {
-                        confirm(lease, request).await?;
+                        match loan.dialect() {
+                            Dialect::Postgres => postgres::confirm(loan, &request.id).await?,
+                            Dialect::MariaDb => mariadb::confirm(loan, &request.id).await?,
+                        }
                         let response = StoredResponse::decrypt(&record, &request.cipher);
                         let id = u128::from_be_bytes(request.id);
                         let response = response.map_err(|source| ClaimError::Unreadable { id, source });
                         return Ok(Claim::Answered(response?));
                     }
+                    Ok(KeyState::Expired { received }) => {
+                        mariadb::remove_unanswered(loan, &request.id, received).await?;
+                        continue;
+                    }
                     Ok(KeyState::Held) => Ok(Claim::Held),
                     Ok(KeyState::Unanswered) => Err(ClaimError::EndedByHandler.into()),
                     // The server may have closed this connection while it was idle. Others in the pool may be closed as well, so this
                     // retries until a connection works.
-                    Err(_) if lease.was_idle => continue,
+                    Err(_) if loan.was_idle() => continue,
                     Err(error) => return Err(error),
                 };
-                roll_back(lease).await;
+                loan.roll_back().await;
                 return claim;
             }
         });
@@ -118,38 +123,19 @@ impl<D: Database> Store<D> {
             .max(self.server_timeout.as_secs_f64().ceil() as i64)
     }
 
-    /// Sets the statement and idle timeouts of a new session.
-    async fn set_timeouts(
-        &self,
-        mut lease: DatabaseLease<D::Connection>,
-    ) -> Result<DatabaseLease<D::Connection>, BoxError> {
-        if lease.was_idle {
-            return Ok(lease);
-        }
-        let sql = &mut lease.connection;
-        match sql.dialect() {
-            Dialect::Postgres => postgres::set_timeouts(sql, self.server_timeout).await?,
-            Dialect::MariaDb => mariadb::set_timeouts(sql, self.server_timeout).await?,
-        }
-        Ok(lease)
-    }
-
     /// Stores a response, and commits it with the handler's changes.
     pub(crate) async fn commit(
         &self,
-        mut lease: DatabaseLease<D::Connection>,
+        loan: Loan<D::Connection>,
         request: &Identity,
         response: &StoredResponse,
     ) -> Result<(), BoxError> {
         let committed = pin!(async {
-            let sql = &mut lease.connection;
             let record = response.encrypt(&request.cipher)?;
-            match sql.dialect() {
-                Dialect::Postgres => postgres::commit(sql, &request.id, &record).await?,
-                Dialect::MariaDb => mariadb::commit(sql, request, &record).await?,
+            match loan.dialect() {
+                Dialect::Postgres => postgres::commit(loan, &request.id, &record).await,
+                Dialect::MariaDb => mariadb::commit(loan, request, &record).await,
             }
-            lease.release();
-            Ok(())
         });
         with_default_timeout(committed).await
     }
@@ -159,13 +145,13 @@ impl<D: Database> Store<D> {
         let mut removed = 0;
         loop {
             let step = with_default_timeout(async {
-                let mut lease = self.set_timeouts(self.pool.take().await?).await?;
-                let sql = &mut lease.connection;
-                let removed = match sql.dialect() {
-                    Dialect::Postgres => postgres::remove_old(sql, self.retention).await?,
-                    Dialect::MariaDb => mariadb::remove_old(sql, self.retention).await?,
+                // At a higher level concurrent clean-ups would abort each other, or lock the gaps between rows and block new keys.
+                let mut loan = self.lender.begin(Isolation::ReadCommitted).await?;
+                let removed = match loan.dialect() {
+                    Dialect::Postgres => postgres::remove_old(&mut loan, self.retention).await?,
+                    Dialect::MariaDb => mariadb::remove_old(&mut loan, self.retention).await?,
                 };
-                lease.release();
+                loan.commit().await?;
                 Ok(removed)
             });
             let step = step.await?;
@@ -177,42 +163,13 @@ impl<D: Database> Store<D> {
     }
 }
 
-/// Ends the transaction of a duplicate request, and returns once the stored response is durable.
-async fn confirm<C: Connection>(mut lease: DatabaseLease<C>, request: &Identity) -> Result<(), BoxError> {
-    let sql = &mut lease.connection;
-    match sql.dialect() {
-        Dialect::Postgres => postgres::confirm(sql, &request.id).await?,
-        Dialect::MariaDb => mariadb::confirm(sql, &request.id).await?,
-    }
-    lease.release();
-    Ok(())
-}
-
-/// Rolls back, and keeps the connection if it still works.
-pub(crate) async fn roll_back<C: Connection>(mut lease: DatabaseLease<C>) {
-    let sql = &mut lease.connection;
-    let done = match sql.dialect() {
-        Dialect::Postgres => with_default_timeout(postgres::roll_back(sql)).await,
-        Dialect::MariaDb => with_default_timeout(mariadb::roll_back(sql)).await,
-    };
-    if done.is_ok() {
-        lease.release();
-    }
-}
-
-/// Like [`roll_back`], but also discards session state that may have caused the handler's failure, or could make later handlers fail.
-pub(crate) async fn roll_back_failure<C: Connection>(mut lease: DatabaseLease<C>) {
-    let sql = &mut lease.connection;
-    match sql.dialect() {
-        // A migration may have invalidated a cached statement, and sqlx 0.8 never evicts it.
-        Dialect::Postgres => {
-            if with_default_timeout(sql.forget_statements()).await.is_ok() {
-                roll_back(lease).await;
-            }
-        }
-        // Temporary tables and user locks survive a rollback, so the connection is closed. The explicit rollback releases the key before
-        // the layer replies.
-        Dialect::MariaDb => _ = with_default_timeout(mariadb::roll_back(sql)).await,
+/// Rolls back after a handler's failure. A migration may have caused it by invalidating a cached statement, which sqlx 0.8 never evicts.
+pub(crate) async fn roll_back_failure<C: Connection>(mut loan: Loan<C>) {
+    if with_default_timeout(loan.connection().forget_statements())
+        .await
+        .is_ok()
+    {
+        loan.roll_back().await;
     }
 }
 
@@ -229,5 +186,9 @@ enum KeyState {
     Answered(Bytes),
     /// The key is committed, and has no response.
     Unanswered,
+    /// As `Unanswered`, for so long that the key is free again. It was committed with this request time.
+    Expired {
+        received: i64,
+    },
     Held,
 }

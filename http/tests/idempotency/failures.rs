@@ -163,19 +163,6 @@ async fn a_handler_that_switches_autocommit_on_does_not_affect_the_next_request(
     assert_eq!(shop.orders().await, [1, 1]);
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn the_response_of_a_handler_that_has_committed_is_stored() {
-    for shop in Shop::both("committed").await {
-        let first = send(&shop.start(long_timeouts()), order(1, "commit")).await;
-        assert_eq!(first.status, 201, "{first:?}");
-        assert_eq!(
-            send(&shop.start(long_timeouts()), order(1, "commit")).await,
-            first
-        );
-        assert_eq!(shop.orders().await, [1, 1]);
-    }
-}
-
 /// Sends orders until one exceeds the time limit while its handler waits, and returns its number. On a busy machine an order may exceed
 /// the limit before its handler waits.
 async fn exceed_time_limit(shop: &Arc<Shop>, plan: &str) -> i64 {

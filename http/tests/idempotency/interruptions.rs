@@ -100,7 +100,7 @@ async fn an_abandoned_request_leaves_no_session_behind() {
                 "select count(*) from pg_stat_activity where datname = current_database() and wait_event_type = 'Lock'"
             }
             Dialect::MariaDb => {
-                "select count(*) from information_schema.processlist where db = database() and info like 'set statement%update stock%'"
+                "select count(*) from information_schema.processlist where db = database() and info like 'update stock%'"
             }
         };
         let process = shop.start(IdempotencyOptions {

@@ -10,9 +10,13 @@ mod failures;
 mod guarantees;
 mod interruptions;
 mod kills;
+mod loans;
 #[path = "../../../messages/tests/brokers/log.rs"]
 mod log;
 mod logged_failures;
+#[allow(dead_code, reason = "a handler logs its own errors")]
+#[path = "../../../resources/sql/tests/sql/mistakes.rs"]
+mod mistakes;
 #[allow(dead_code, reason = "brokers' tests cut connections without an outage")]
 #[path = "../../../messages/tests/brokers/network.rs"]
 mod network;

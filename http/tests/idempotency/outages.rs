@@ -51,8 +51,13 @@ async fn a_replayed_response_survives_a_database_crash() {
         || MariaDbServer::start_without_background_flush(env!("CARGO_TARGET_TMPDIR").as_ref(), "repeated");
     let mut server = block_in_place(start).unwrap();
     let shop = Shop::new(World::at(server.url("main"), Dialect::MariaDb).await).await;
-    let processes = [shop.start(long_timeouts()), shop.start(long_timeouts())];
-    // Simulates a commit that is visible, but not durable.
+    let one_connection = unanimo_http::IdempotencyOptions {
+        connections: 1,
+        ..long_timeouts()
+    };
+    let processes = [shop.start(one_connection), shop.start(long_timeouts())];
+    // Simulates a commit that is visible, but not durable. The connection is open by then, because a login would refuse the setting.
+    assert_eq!(send(&processes[0], order(0, "reject")).await.status, 400);
     let set = "set global innodb_flush_log_at_trx_commit =";
     shop.world.run(&format!("{set} 0")).await;
     let first = send(&processes[0], order(1, "succeed")).await;
@@ -84,10 +89,31 @@ async fn a_response_survives_a_crash_despite_asynchronous_commits() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_request_replaces_a_connection_that_has_become_read_only() {
-    let shop = Shop::new(World::new(Dialect::Postgres, "demoted").await).await;
+    let server = block_in_place(|| PostgresServer::start(&folder("demoted"), &[])).unwrap();
+    let shop = Shop::new(World::at(server.url("postgres"), Dialect::Postgres).await).await;
     let process = shop.start(long_timeouts());
-    assert_eq!(send(&process, order(1, "demote")).await.status, 201);
-    assert_eq!(send(&process, order(2, "succeed")).await.status, 201);
+    assert_eq!(send(&process, order(1, "succeed")).await.status, 201);
+    let mut admin = shop.world.connect().await;
+    admin
+        .run("set default_transaction_read_only = off")
+        .await
+        .unwrap();
+    let is_demoted =
+        "select count(*) from pg_settings where name = 'default_transaction_read_only' and setting = 'on'";
+    // The old primary of a switchover must not even replay its responses, which are stale.
+    for (setting, demoted, statuses) in [("on", 1, [503, 503]), ("off", 0, [201, 201])] {
+        admin
+            .run(&format!(
+                "alter system set default_transaction_read_only = {setting}"
+            ))
+            .await
+            .unwrap();
+        admin.run("select pg_reload_conf()").await.unwrap();
+        shop.world.wait_for(demoted, is_demoted).await;
+        for (number, status) in (1..).zip(statuses) {
+            assert_eq!(send(&process, order(number, "succeed")).await.status, status);
+        }
+    }
     assert_eq!(shop.orders().await, [2, 2]);
 }
 

@@ -57,7 +57,7 @@ async fn wait(State(shop): State<Arc<Shop>>, mut sql: Transaction<OwnConnection>
         Dialect::Postgres => {
             "select extract(epoch from current_setting('idle_in_transaction_session_timeout')::interval)::bigint"
         }
-        Dialect::MariaDb => "select @@idle_transaction_timeout",
+        Dialect::MariaDb => "select /*M! @@idle_transaction_timeout */ /*!80000 @@wait_timeout */",
     };
     let rows = sql.query(limit, &[]).await.unwrap();
     shop.waiting.add_permits(1);

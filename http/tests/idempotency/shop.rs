@@ -131,7 +131,7 @@ async fn place(
             Dialect::Postgres => assert!(sql.run("select nothing").await.is_err()),
             Dialect::MariaDb => {
                 sql.run("rollback").await.unwrap();
-                sql.run(&insert).await.unwrap();
+                assert!(sql.run(&insert).await.is_err());
             }
         }
     }
@@ -143,9 +143,6 @@ async fn place(
             return StatusCode::INTERNAL_SERVER_ERROR.into_response();
         }
         "autocommit" => sql.run("set autocommit = 1").await.unwrap(),
-        // Makes the session read-only, as on a demoted primary after a switchover.
-        "demote" => sql.run("set default_transaction_read_only = on").await.unwrap(),
-        "commit" => sql.run("commit").await.unwrap(),
         "refuse" => return (StatusCode::CONFLICT, "sold out").into_response(),
         "grow" => return "x".repeat(5000).into_response(),
         "convert" => sql
@@ -163,9 +160,7 @@ async fn place(
         "lock" => {
             let update = match shop.world.dialect {
                 Dialect::Postgres => "update stock set number = 0",
-                Dialect::MariaDb => {
-                    "set statement innodb_lock_wait_timeout = 3600 for update stock set number = 0"
-                }
+                Dialect::MariaDb => "set innodb_lock_wait_timeout = 3600; update stock set number = 0",
             };
             sql.run(update).await.unwrap();
         }

@@ -7,6 +7,7 @@ mod key_queues;
 mod metrics;
 mod options;
 mod reception;
+mod transaction;
 mod work;
 
 use std::panic::resume_unwind;
@@ -17,6 +18,7 @@ use tokio::select;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
+use unanimo_sql::loan::Lender;
 use unanimo_sql::{BoxError, Database};
 
 use crate::inbox::Inbox;
@@ -27,6 +29,8 @@ use background::{run_cleanup_loop, run_retry_loop};
 pub(crate) use guard::guard;
 pub use options::ConsumerOptions;
 use reception::ReceiveLoop;
+pub use transaction::MessageHandler;
+use transaction::{MARGIN, Transactions};
 #[cfg(feature = "sagas")]
 pub(crate) use work::PermanentError;
 use work::Work;
@@ -34,25 +38,17 @@ use work::Work;
 /// Handles the messages of a subscription: those of one key in order, and those of different keys concurrently.
 ///
 /// ```no_run
-/// # use std::sync::Arc;
-/// # use unanimo_messages::{BoxError, Connection, Consumer, Database, Inbox, Message, Subscriber};
-/// # async fn example(subscriber: impl Subscriber, database: impl Database + Clone) {
-/// let inbox = Inbox::new("billing");
-/// let (pool, marks) = (database.clone(), inbox.clone());
-/// let handler = async move |message: Message| -> Result<(), BoxError> {
-///     let mut sql = pool.connect().await?;
-///     sql.begin().await?;
-///     if marks.once(&mut sql, &message).await? {
-///         // The effects.
-///     }
-///     sql.commit().await
+/// # use unanimo_messages::{BoxError, Consumer, Inbox, Message, PostgresConnection, PostgresConnector, Subscriber};
+/// # async fn example(subscriber: impl Subscriber, database: PostgresConnector) {
+/// let bill = async |sql: &mut PostgresConnection, message: Message| -> Result<(), BoxError> {
+///     sql.execute("insert into bills values ($1)", &[&message.key]).await?;
+///     Ok(())
 /// };
-/// Consumer::new(inbox, subscriber, database).run(handler, std::future::pending()).await;
+/// Consumer::new(Inbox::new("billing"), subscriber, database).run_in_transaction(bill, std::future::pending()).await;
 /// # }
 /// ```
 ///
-/// - **A message is acknowledged** to the broker when its handler has returned `Ok`, so the handler commits first. It must do nothing after
-///   the commit: if the process dies then, a subscriber with [stored offsets](Inbox::offsets) does not redeliver the message.
+/// - **A message is acknowledged** to the broker when its effects are committed.
 /// - **A message that fails** is retried in memory, and then as a [dead letter](crate::DeadLetters) in the service's database. Later
 ///   messages of its key wait behind it there, in order, and other keys continue.
 /// - **Acknowledgements are batched**: handlers continue during a call to the broker, and the next call acknowledges all messages handled
@@ -86,6 +82,30 @@ impl<S: Subscriber, D: Database> Consumer<S, D> {
         Self { options, ..self }
     }
 
+    /// Handles each message once, in an SQL transaction that the consumer begins and commits, with the message's mark. The handler is not
+    /// called for a duplicate. After an error nothing of it is committed. Stops like [`run`](Self::run).
+    pub async fn run_in_transaction<H>(self, handler: H, stop: impl Future<Output = ()>)
+    where
+        H: for<'a> MessageHandler<'a, D::Connection> + Clone + Sync + 'static,
+    {
+        let (database, handler_timeout) = (Arc::new(self.database), self.options.handler_timeout);
+        let options = ConsumerOptions {
+            handler_timeout: handler_timeout.saturating_add(MARGIN),
+            ..self.options
+        };
+        let transactions = Arc::new(Transactions {
+            lender: Lender::new(Arc::clone(&database), options.parallel, options.handler_timeout),
+            inbox: self.inbox.clone(),
+            handler_timeout,
+        });
+        let handler = move |message| async move { transactions.handle(handler, message).await };
+        let consumer = Consumer::new(self.inbox, self.subscriber, database).options(options);
+        consumer.run(handler, stop).await;
+    }
+
+    /// Runs a handler that stores its effects itself, such as one that submits a distributed transaction. It calls [`Inbox::once`] in the
+    /// transaction of its effects, and commits as its last step: the message is acknowledged when it returns `Ok`.
+    ///
     /// Handles messages until `stop` completes. Then the consumer starts no more handlers, waits up to `stop_timeout` for the running ones,
     /// cancels the rest, and closes the subscriber.
     ///

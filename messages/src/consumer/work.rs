@@ -10,7 +10,8 @@ use tokio::select;
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
-use unanimo_core::{causes, error_chain};
+use unanimo_core::causes;
+use unanimo_sql::redact::redacted_chain;
 use unanimo_sql::{BoxError, Database, EarlyEnd};
 use unanimo_trace::{FailureLog, Span, SpanKind, TraceContext};
 
@@ -32,7 +33,7 @@ const QUICK_ATTEMPTS: u32 = 3;
 /// Maximum backoff while the database is unavailable.
 const MAX_OUTAGE_BACKOFF: Duration = Duration::from_secs(5);
 
-const PARTLY_COMMITTED: &str = "the message may be partly committed: the handler's transaction ended early, as in a stored procedure or \
+pub(super) const PARTLY_COMMITTED: &str = "the message may be partly committed: the handler's transaction ended early, as in a stored procedure or \
                                 at DDL, and its later statements are rolled back. Correct the handler, and retry the message; then check \
                                 its effects, because the retry skips it if its mark is committed";
 
@@ -43,7 +44,6 @@ pub(super) type Handler = Arc<dyn Fn(Message) -> BoxFuture<'static, Result<(), B
 /// handled.
 #[derive(Debug, Error)]
 #[error("{0}")]
-#[cfg_attr(not(feature = "sagas"), allow(dead_code))]
 pub(crate) struct PermanentError(pub(crate) String);
 
 /// Shared by the tasks of a consumer.
@@ -141,7 +141,7 @@ impl<D: Database> Work<D> {
                 Err(SettleError::Unavailable(error)) => self.database.note(Err(error)),
                 // Separate from `self.database`: the next successful query would otherwise log the end of the outage.
                 Err(SettleError::NotStored(error)) => {
-                    let error = error_chain(&*error);
+                    let error = redacted_chain(&*error);
                     if logged.add(&error) {
                         self.log_unstored(delivered, &error);
                     }
@@ -277,7 +277,7 @@ impl<D: Database> Work<D> {
         if error.is::<PermanentError>() {
             return Ok(Attempt::Failed(AttemptError::Permanent(error.to_string())));
         }
-        let (is_incomplete, error) = (has_lost_statements(&*error), error_chain(&*error));
+        let (is_incomplete, error) = (has_lost_statements(&*error), redacted_chain(&*error));
         // A failed handler may still have committed, if the reply to its commit was lost. So the last attempt checks the inbox mark, which
         // may have expired by the time an operator retries the message.
         let is_marked = match is_incomplete || number >= self.options.attempts {

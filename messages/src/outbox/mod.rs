@@ -3,7 +3,7 @@
 pub(crate) mod tables;
 
 use thiserror::Error;
-use unanimo_core::error_chain;
+use unanimo_sql::redact::redacted_chain;
 use unanimo_sql::{BoxError, Dialect, Schema, Sql, Value};
 use unanimo_trace::Span;
 use uuid::Uuid;
@@ -18,11 +18,14 @@ pub const MAX_PAYLOAD: usize = 8 << 20;
 
 /// Locks the key, and then draws the position from its sequence: PostgreSQL evaluates the condition before the columns and their
 /// defaults, such as the position. `PREPARE TRANSACTION` keeps the lock until the decision.
+///
+/// Also overrides `synchronous_commit = off`, with which the relay could send a message whose transaction a crash then undoes.
 const POSTGRES: &str = "insert into unanimo_outbox (id, aggregatetype, aggregateid, type, payload, trace_parent, transaction) \
      select $1::text::uuid, $2::text, $3::text, $4::text, $5::bytea, $6::text, \
      nullif(current_setting('unanimo.transaction', true), '')::uuid \
      where pg_advisory_xact_lock(hashtextextended($3::text, hashtextextended($2::text, \
-     'unanimo_outbox'::regclass::oid::bigint))) is not null";
+     'unanimo_outbox'::regclass::oid::bigint))) is not null \
+     and set_config('synchronous_commit', coalesce(nullif(current_setting('synchronous_commit'), 'off'), 'on'), true) is not null";
 
 /// MariaDB's version of [`POSTGRES`]. The lock is one of 4,096 rows, chosen by the hash of topic and key, and taken before the position is
 /// drawn.
@@ -102,7 +105,7 @@ pub enum SendError {
     #[error("the table unanimo_outbox_turns lacks rows: run the statements of Outbox::migration")]
     NoSlots,
     /// A statement failed. The transaction has to be rolled back.
-    #[error("cannot write to the outbox: {}", error_chain(&**.0))]
+    #[error("cannot write to the outbox: {}", redacted_chain(&**.0))]
     Database(#[from] BoxError),
 }
 

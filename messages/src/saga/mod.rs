@@ -18,6 +18,7 @@ use std::time::Duration;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::select;
+use unanimo_sql::loan::Lender;
 use unanimo_sql::{BoxError, Connection, Database, Sql};
 
 use crate::consumer::{Consumer, ConsumerOptions};
@@ -172,7 +173,11 @@ where
         let timer = SagaTimer::new(Arc::clone(&self), database.clone());
         let worker = Arc::new(Worker {
             saga: self,
-            database: database.clone(),
+            lender: Lender::new(
+                database.clone(),
+                options.parallel,
+                options.handler_timeout.saturating_add(STORE_TIMEOUT),
+            ),
             inbox: inbox.clone(),
             step_timeout: options.handler_timeout,
         });

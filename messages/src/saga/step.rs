@@ -117,7 +117,7 @@ impl<C, S> Step<C, S> {
 }
 
 impl<C: 'static, S: 'static> Step<C, S> {
-    /// A step that runs in an SQL transaction, which it must not end. Its changes, its messages and the saga's state are committed
+    /// A step that runs in an SQL transaction. Its changes, its messages and the saga's state are committed
     /// together, exactly once.
     pub fn new<F>(name: &str, run: F) -> Self
     where

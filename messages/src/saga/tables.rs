@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use unanimo_sql::loan::Loan;
 use unanimo_sql::{BoxError, Connection, Dialect, Row, Schema, Sql, Statement, Value};
 
 use super::plan::after;
@@ -272,14 +273,14 @@ pub(super) async fn update(
 
 /// Stores only the effects of a saga that is locked, and commits.
 pub(super) async fn commit_effects(
-    sql: &mut impl Connection,
+    loan: Loan<impl Connection>,
     saga: &str,
     record: &Record,
 ) -> Result<(), BoxError> {
     let effects = serde_json::to_string(&record.effects)?;
     let values = [Value::Text(&effects), Value::Text(saga), Value::Text(&record.id)];
-    sql.execute(SET_EFFECTS.text(sql.dialect()), &values).await?;
-    sql.commit().await
+    let statement = SET_EFFECTS.text(loan.dialect());
+    loan.commit_with(statement, &values).await
 }
 
 /// Reads a row that begins with the columns of [`LOCK`].

@@ -10,27 +10,21 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use unanimo_core::error_chain;
-use unanimo_sql::{BoxError, Connection as _, Database, Dialect, Sql as _, limit_server_waits, with_timeout};
+use unanimo_sql::loan::{Isolation, Lender, Loan};
+use unanimo_sql::redact::redacted_chain;
+use unanimo_sql::{BoxError, Database, with_timeout};
 
+use super::Saga;
 use super::command::Command;
 use super::plan::after;
 use super::record::{Record, Status, now};
 use super::step::{Action, Progress};
 use super::tables;
-use super::{STORE_TIMEOUT, Saga};
 use crate::consumer::{PermanentError, guard};
 use crate::dead_letters::{command_ordering_key, excerpt, is_retry_requested};
 use crate::inbox::{Inbox, Mark};
 use crate::message::Message;
 use crate::outbox::MAX_PAYLOAD;
-
-/// After a deadlock MariaDB rolls back the whole transaction, but the step may ignore the error and continue. Without autocommit its next
-/// statement begins another transaction. The new transaction lacks the savepoint, so releasing the savepoint fails, and nothing is
-/// committed. `MariaDbConnection` has the same guard; this one is for a service's own MariaDB driver.
-const WITHOUT_AUTOCOMMIT: &str = "set autocommit = 0";
-const SAVEPOINT: &str = "savepoint unanimo_step";
-const RELEASE: &str = "release savepoint unanimo_step";
 
 /// Timeout for checking whether a failed step has committed. The check waits for the step's session, which may still be running a
 /// statement.
@@ -42,7 +36,7 @@ type StepResult = Result<(Progress, Bytes), BoxError>;
 /// Runs the steps of a saga in one process.
 pub(super) struct Worker<D: Database, S> {
     pub(super) saga: Arc<Saga<D::Connection, S>>,
-    pub(super) database: D,
+    pub(super) lender: Lender<D>,
     pub(super) inbox: Inbox,
     pub(super) step_timeout: Duration,
 }
@@ -50,13 +44,13 @@ pub(super) struct Worker<D: Database, S> {
 impl<D: Database, S: Serialize + DeserializeOwned + Send + 'static> Worker<D, S> {
     /// Handles a message. This is the consumer's handler.
     pub(super) async fn handle(&self, message: &Message) -> Result<(), BoxError> {
-        let Some((sql, mut record)) = self.open(message).await? else {
+        let Some((loan, mut record)) = self.open(message).await? else {
             return Ok(());
         };
         let plan = &self.saga.plan;
         let command = Command::read(message);
         match command {
-            Some((Command::Run, _)) => return self.run(message, sql, record).await,
+            Some((Command::Run, _)) => return self.run(message, loan, record).await,
             Some((Command::Skip, _)) => plan.finish(&mut record, now())?,
             Some((Command::Compensate, _)) if record.status == Status::Running => {
                 plan.fail(&mut record, "saga cancelled by an operator".to_owned(), now());
@@ -73,35 +67,22 @@ impl<D: Database, S: Serialize + DeserializeOwned + Send + 'static> Worker<D, S>
             Some(_) => record.next_command_revision(),
             None => record.revision + 1,
         };
-        self.save(sql, record, false).await
-    }
-
-    async fn begin(&self) -> Result<D::Connection, BoxError> {
-        let mut sql = self.database.connect().await?;
-        if sql.dialect() == Dialect::MariaDb {
-            sql.execute(WITHOUT_AUTOCOMMIT, &[]).await?;
-            sql.begin().await?;
-            sql.execute(SAVEPOINT, &[]).await?;
-        } else {
-            sql.begin().await?;
-            limit_server_waits(&mut sql, self.step_timeout.saturating_add(STORE_TIMEOUT)).await?;
-        }
-        Ok(sql)
+        self.save(loan, record, false).await
     }
 
     /// Begins an SQL transaction that marks the message and locks its saga. None if the message has been handled, or is an
     /// outdated command.
-    async fn open(&self, message: &Message) -> Result<Option<(D::Connection, Record)>, BoxError> {
+    async fn open(&self, message: &Message) -> Result<Option<(Loan<D::Connection>, Record)>, BoxError> {
         let (saga, id) = (&self.saga.name, &message.key);
-        let mut sql = self.begin().await?;
+        let mut loan = self.lender.begin(Isolation::Default).await?;
         let command = Command::read(message);
-        if self.inbox.once(&mut sql, message).await? {
-            let found = tables::lock(&mut sql, saga, id).await?;
+        if self.inbox.once(loan.connection(), message).await? {
+            let found = tables::lock(loan.connection(), saga, id).await?;
             match found {
                 Some(record)
                     if command.is_none_or(|(command, revision)| record.accepts(command, revision)) =>
                 {
-                    return Ok(Some((sql, record)));
+                    return Ok(Some((loan, record)));
                 }
                 // The command is ahead of the saga, so the database has lost commits. The broker will not redeliver the command for the
                 // stored revision, so the worker sends a new one.
@@ -114,7 +95,9 @@ impl<D: Database, S: Serialize + DeserializeOwned + Send + 'static> Worker<D, S>
                         "saga is behind its command, as after a restore of the database; resuming at the stored step: repeat any lost \
                          `skip` or `compensate` command"
                     );
-                    Command::Run.send(&mut sql, saga, id, record.revision).await?;
+                    Command::Run
+                        .send(loan.connection(), saga, id, record.revision)
+                        .await?;
                 }
                 // The saga has a higher revision by now, or its record was deleted.
                 _ if command.is_some() => {}
@@ -127,44 +110,48 @@ impl<D: Database, S: Serialize + DeserializeOwned + Send + 'static> Worker<D, S>
                 }
             }
         } else if let Some((Command::Run, revision)) = command
-            && is_retry_requested(&mut sql, saga, &command_ordering_key(id)).await?
+            && is_retry_requested(loan.connection(), saga, &command_ordering_key(id)).await?
         {
             // The command is already marked, possibly because the step committed the transaction itself, so a requested retry needs a new
             // copy of the command. An automatic retry or a redelivery sends no copy, because it must not repeat the step.
-            Command::Run.send(&mut sql, saga, id, revision).await?;
+            Command::Run.send(loan.connection(), saga, id, revision).await?;
         }
-        sql.commit().await?;
+        loan.commit().await?;
         Ok(None)
     }
 
     /// Runs the current step or its compensation, and commits the result.
-    async fn run(&self, message: &Message, sql: D::Connection, record: Record) -> Result<(), BoxError> {
+    async fn run(
+        &self,
+        message: &Message,
+        loan: Loan<D::Connection>,
+        record: Record,
+    ) -> Result<(), BoxError> {
         let plan = &self.saga.plan;
         let is_call = matches!(plan.action(&record)?, Some(Action::Call(_)));
-        let (mut attempt, sql) = self.attempt(sql, &record).await?;
+        let (mut attempt, loan) = self.attempt(loan, &record).await?;
         let is_late = now() >= plan.deadline(&record);
-        if let Some(sql) = sql {
-            // A deferred constraint, or an SQL error that the step has ignored, fails only here.
-            match self.conclude(sql, record.clone(), attempt, is_late).await {
+        if let Some(loan) = loan {
+            match self.conclude(loan, record.clone(), attempt, is_late).await {
                 Ok(()) => return Ok(()),
                 Err(error) => attempt = Err(error),
             }
         }
         let is_retried = attempt.is_err() && !is_late;
-        if !is_retried && let Some((sql, current)) = self.open(message).await? {
+        if !is_retried && let Some((loan, current)) = self.open(message).await? {
             // After lost commits the saga can reach the same revision again with a different step or state.
             if !current.is_same_attempt(&record) {
                 let step = record.step;
                 return Err(format!("the saga has changed during the step {step}, as after a failover; the step's result is discarded").into());
             }
-            return self.conclude(sql, current, attempt, is_late).await;
+            return self.conclude(loan, current, attempt, is_late).await;
         }
         if !is_call {
             match with_timeout(CHECK_TIMEOUT, self.lock_if_committed(message, &record)).await {
-                Ok(Some(sql)) => return self.stop_committed(sql, record, is_late).await,
+                Ok(Some(loan)) => return self.stop_committed(loan, record, is_late).await,
                 Ok(None) => {}
                 Err(error) => tracing::warn!(
-                    saga = %self.saga.name, id = %record.id, step = %record.step, error = %error_chain(&*error),
+                    saga = %self.saga.name, id = %record.id, step = %record.step, error = %redacted_chain(&*error),
                     "cannot check whether a failed step has committed its own transaction; if it has, the step repeats within twelve hours"
                 ),
             }
@@ -181,21 +168,21 @@ impl<D: Database, S: Serialize + DeserializeOwned + Send + 'static> Worker<D, S>
         &self,
         message: &Message,
         record: &Record,
-    ) -> Result<Option<D::Connection>, BoxError> {
-        let mut sql = self.begin().await?;
-        if self.inbox.mark(&mut sql, &Mark::from(message)).await? {
+    ) -> Result<Option<Loan<D::Connection>>, BoxError> {
+        let mut loan = self.lender.begin(Isolation::Default).await?;
+        if self.inbox.mark(loan.connection(), &Mark::from(message)).await? {
             return Ok(None);
         }
-        let current = tables::lock(&mut sql, &self.saga.name, &record.id).await?;
+        let current = tables::lock(loan.connection(), &self.saga.name, &record.id).await?;
         let is_unchanged = current.is_some_and(|current| current.revision == record.revision);
-        Ok(is_unchanged.then_some(sql))
+        Ok(is_unchanged.then_some(loan))
     }
 
     /// Stops a locked saga until an operator intervenes, because a retry would repeat the effects that its step has committed. After the
     /// deadline, abandons the step instead.
     async fn stop_committed(
         &self,
-        mut sql: D::Connection,
+        loan: Loan<D::Connection>,
         mut record: Record,
         is_late: bool,
     ) -> Result<(), BoxError> {
@@ -205,15 +192,15 @@ impl<D: Database, S: Serialize + DeserializeOwned + Send + 'static> Worker<D, S>
         );
         record.add_effect();
         if is_late {
-            return self.conclude(sql, record, Err(problem.into()), is_late).await;
+            return self.conclude(loan, record, Err(problem.into()), is_late).await;
         }
         let (saga, id) = (&self.saga.name, &record.id);
         // The saga stops even if the database fails here.
-        let remedy = match tables::commit_effects(&mut sql, saga, &record).await {
+        let remedy = match tables::commit_effects(loan, saga, &record).await {
             Ok(()) => format!("skip, retry or compensate saga/{saga}/{id}"),
             Err(error) => format!(
                 "skip or retry saga/{saga}/{id}; compensate may omit the step, because its effect could not be stored: {}",
-                error_chain(&*error)
+                redacted_chain(&*error)
             ),
         };
         Err(PermanentError(format!(
@@ -225,7 +212,7 @@ impl<D: Database, S: Serialize + DeserializeOwned + Send + 'static> Worker<D, S>
     /// Applies the result of an attempt to a locked saga, and commits. If `attempt` is an error, the saga abandons the step.
     async fn conclude(
         &self,
-        sql: D::Connection,
+        loan: Loan<D::Connection>,
         mut record: Record,
         attempt: StepResult,
         is_late: bool,
@@ -249,29 +236,35 @@ impl<D: Database, S: Serialize + DeserializeOwned + Send + 'static> Worker<D, S>
                     }
                 }
             }
-            Err(error) => plan.fail(&mut record, excerpt(&error_chain(&*error)).into_owned(), now()),
+            Err(error) => plan.fail(&mut record, excerpt(&redacted_chain(&*error)).into_owned(), now()),
         }
         record.revision = record.next_command_revision();
-        self.save(sql, record, is_waiting).await
+        self.save(loan, record, is_waiting).await
     }
 
     /// Runs the current step or its compensation once. Returns the connection if its transaction continues.
     async fn attempt(
         &self,
-        mut sql: D::Connection,
+        mut loan: Loan<D::Connection>,
         record: &Record,
-    ) -> Result<(StepResult, Option<D::Connection>), BoxError> {
+    ) -> Result<(StepResult, Option<Loan<D::Connection>>), BoxError> {
         let mut state: S = decode(&record.state)?;
-        let (progress, sql) = match self.saga.plan.action(record)? {
-            None => (Ok(Progress::Done), Some(sql)),
+        let (progress, loan) = match self.saga.plan.action(record)? {
+            None => (Ok(Progress::Done), Some(loan)),
             Some(Action::Transaction(run)) => {
-                let running = async { run(&mut sql, &mut state).await };
+                let running = async {
+                    let progress = run(loan.lend(), &mut state).await?;
+                    if !matches!(progress, Progress::Failed { .. }) {
+                        loan.take_back().await?;
+                    }
+                    Ok(progress)
+                };
                 let progress = guard("the step", self.step_timeout, running).await;
-                (progress, Some(sql))
+                (progress, Some(loan))
             }
             Some(Action::Call(run)) => {
-                // Closes the connection, so that no locks are held during the call.
-                drop(sql);
+                // No locks are held during the call.
+                loan.roll_back().await;
                 let keys = record.call_keys(&self.saga.name);
                 let running = async { run(keys, &mut state).await };
                 let progress = guard("the step", self.step_timeout, running).await;
@@ -287,31 +280,34 @@ impl<D: Database, S: Serialize + DeserializeOwned + Send + 'static> Worker<D, S>
             }
             Progress::Failed { .. } => Ok((progress, record.state.clone())),
         });
-        // After a failure the connection is closed, which rolls back the step's changes.
-        let sql = sql.filter(|_| matches!(attempt, Ok((Progress::Done | Progress::Waiting, _))));
-        Ok((attempt, sql))
+        match (&attempt, loan) {
+            (Ok((Progress::Failed { .. }, _)), Some(loan)) => loan.roll_back().await,
+            (Ok(_), loan) => return Ok((attempt, loan)),
+            // A statement may still be running. Closing the connection rolls back without waiting for it.
+            (Err(_), _) => {}
+        }
+        Ok((attempt, None))
     }
 
     /// Commits a change of a saga, with its next command.
-    async fn save(&self, mut sql: D::Connection, record: Record, is_waiting: bool) -> Result<(), BoxError> {
+    async fn save(
+        &self,
+        mut loan: Loan<D::Connection>,
+        record: Record,
+        is_waiting: bool,
+    ) -> Result<(), BoxError> {
         let saga = &self.saga;
         let due = match record.is_over() {
             true => after(record.since, saga.retention),
             false => saga.plan.due(&record, is_waiting, now()),
         };
-        tables::update(&mut sql, &saga.name, &record, due).await?;
+        tables::update(loan.connection(), &saga.name, &record, due).await?;
         if !is_waiting && !record.is_over() {
             Command::Run
-                .send(&mut sql, &saga.name, &record.id, record.revision)
+                .send(loan.connection(), &saga.name, &record.id, record.revision)
                 .await?;
         }
-        if sql.dialect() == Dialect::MariaDb {
-            let released = sql.execute(RELEASE, &[]).await;
-            released.map_err(|error| {
-                format!("cannot release the step's savepoint; the step may have continued after a rollback, as in a deadlock: {error}")
-            })?;
-        }
-        sql.commit().await
+        loan.commit().await
     }
 }
 

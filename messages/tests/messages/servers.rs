@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use local_processes::{MariaDbServer, PostgresServer};
 use tokio::time::Instant;
-use unanimo_messages::Dialect;
+use unanimo_sql::Dialect;
 
 /// Long enough for a disk that stalls.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);

@@ -1,5 +1,6 @@
 //! The interface to a service's database, for a consumer's own connections.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -19,7 +20,32 @@ pub trait Database: Send + Sync + 'static {
     ///
     /// The server cannot be reached, or refuses the connection.
     fn connect(&self) -> impl Future<Output = Result<Self::Connection, BoxError>> + Send;
+
+    /// Whether each connection has its own server session, for a driver whose connections [cannot tell](Connection::owns_session). A pool
+    /// asks once.
+    ///
+    /// # Errors
+    ///
+    /// The server cannot be reached.
+    fn owns_sessions(&self) -> impl Future<Output = Result<bool, BoxError>> + Send {
+        async { Ok(false) }
+    }
 }
+
+impl<D: Database> Database for Arc<D> {
+    type Connection = D::Connection;
+
+    async fn connect(&self) -> Result<D::Connection, BoxError> {
+        D::connect(self).await
+    }
+
+    async fn owns_sessions(&self) -> Result<bool, BoxError> {
+        D::owns_sessions(self).await
+    }
+}
+
+/// A statement with its parameters.
+pub type Step<'a> = (&'static str, &'a [Value<'a>]);
 
 /// A connection that begins and commits its own SQL transactions. Dropping it rolls back what is not committed.
 pub trait Connection: Sql + 'static {
@@ -59,6 +85,22 @@ pub trait Connection: Sql + 'static {
     /// count open transactions.
     fn nest_transactions(&mut self) -> impl Future<Output = Result<(), BoxError>> + Send {
         async { Ok(()) }
+    }
+
+    /// Runs statements in order, and returns the first error. A driver may pipeline them, so later ones may run after a failure.
+    fn execute_all(&mut self, statements: &[Step<'_>]) -> impl Future<Output = Result<(), BoxError>> + Send {
+        async move {
+            for &(statement, values) in statements {
+                self.execute(statement, values).await?;
+            }
+            Ok(())
+        }
+    }
+
+    /// On MariaDB and MySQL, discards the session's variables, temporary tables and locks (`COM_RESET_CONNECTION`), and repeats the set-up
+    /// of the login. Returns false if the driver cannot, as by default. Then each transaction that is lent to a service's code costs a login.
+    fn reset_session(&mut self) -> impl Future<Output = Result<bool, BoxError>> + Send {
+        async { Ok(false) }
     }
 
     /// Begins an SQL transaction, executes `statements` in it, and returns what [`Sql::execute`] would for each. A driver may pipeline
@@ -105,6 +147,17 @@ pub(crate) async fn begin_in_steps<C: Connection + ?Sized>(
         rows.push(connection.execute(statement, values).await?);
     }
     Ok(rows)
+}
+
+/// Joins the leading statements without parameters, which a driver can send as one text. Also returns the other statements.
+#[allow(dead_code, reason = "each driver is behind a feature")]
+pub(crate) fn split_script<'a, 'b>(statements: &'a [Step<'b>]) -> (Option<String>, &'a [Step<'b>]) {
+    let plain = statements.iter().take_while(|(_, values)| values.is_empty());
+    let plain: Vec<&str> = plain.map(|(statement, _)| *statement).collect();
+    (
+        (!plain.is_empty()).then(|| plain.join("; ")),
+        &statements[plain.len()..],
+    )
 }
 
 /// Runs database work with a timeout, after which the work is dropped.

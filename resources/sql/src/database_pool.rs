@@ -5,6 +5,7 @@ use std::time::Duration;
 use thiserror::Error;
 use tokio::time::Instant;
 
+use crate::check::ServerCheck;
 use crate::database::{Connection, Database, Row, with_timeout};
 use crate::pool::{Dialer, Lease, Pool};
 use crate::sql::{BoxError, Dialect, Sql as _, Value};
@@ -48,12 +49,13 @@ struct DatabaseDialer<D> {
     is_read_committed: bool,
     /// Maximum connections.
     size: usize,
+    check: ServerCheck,
 }
 
 /// The error of a driver's login.
 #[derive(Debug, Error)]
 #[error(transparent)]
-struct LoginError(#[from] BoxError);
+pub(crate) struct LoginError(#[from] pub(crate) BoxError);
 
 impl<D: Database> Dialer for DatabaseDialer<D> {
     type Connection = PooledSession<D::Connection>;
@@ -66,39 +68,16 @@ impl<D: Database> Dialer for DatabaseDialer<D> {
         } else if self.is_read_committed && connection.owns_session() {
             connection.execute(POSTGRES_READ_COMMITTED, &[]).await?;
         }
+        self.check.run(&mut connection).await?;
         Ok(PooledSession { connection })
     }
 
     async fn admit_replacement(&self, new: &mut Self::Connection) -> Result<(), LoginError> {
-        if new.connection.dialect() == Dialect::Postgres {
-            self.check_standbys(&mut new.connection).await?;
-        }
-        Ok(())
+        Ok(check_standbys(&mut new.connection, self.size).await?)
     }
 
     async fn ping(idle: &mut Self::Connection) -> bool {
         idle.connection.execute("select 1", &[]).await.is_ok()
-    }
-}
-
-impl<D: Database> DatabaseDialer<D> {
-    /// Fails while at least `size` commits wait for a synchronous standby. The session of such a commit outlives its connection,
-    /// so abandoned calls would use up PostgreSQL's connections.
-    async fn check_standbys(&self, connection: &mut D::Connection) -> Result<(), BoxError> {
-        connection.begin().await?;
-        // Switches to the login user, because the current role may be unable to see the wait events of that user's sessions.
-        connection.execute("set local role none", &[]).await?;
-        // Ignores an error, because an administrator may have revoked access to `pg_stat_activity`.
-        let stalled = connection.execute(SELECT_STALLED, &[]).await.unwrap_or_default();
-        connection.rollback().await?;
-        if stalled < self.size as u64 {
-            return Ok(());
-        }
-        Err(format!(
-            "{stalled} commits are waiting for a synchronous standby: see pg_stat_replication. Start the standby, or remove it from \
-             synchronous_standby_names"
-        )
-        .into())
     }
 }
 
@@ -120,6 +99,7 @@ impl<D: Database> DatabasePool<D> {
             mariadb,
             is_read_committed,
             size,
+            check: ServerCheck::default(),
         };
         Self(Pool::new(dialer, size))
     }
@@ -128,26 +108,14 @@ impl<D: Database> DatabasePool<D> {
     ///
     /// # Errors
     ///
-    /// The server cannot be reached or refuses the connection, its synchronous standby is down, or all connections stay in use.
+    /// The server cannot be reached or refuses the connection, could lose commits, its synchronous standby is down, or all connections stay in use.
     pub async fn take(&self) -> Result<DatabaseLease<D::Connection>, BoxError> {
-        let lease = self.take_until(Instant::now() + MAX_WAIT).await?;
-        lease.ok_or_else(|| "all connections to the database are in use".into())
-    }
-
-    /// As [`take`](Self::take). None if all connections are in use until the deadline.
-    ///
-    /// # Errors
-    ///
-    /// The server cannot be reached or refuses the connection, or its synchronous standby is down.
-    pub async fn take_until(
-        &self,
-        deadline: Instant,
-    ) -> Result<Option<DatabaseLease<D::Connection>>, BoxError> {
-        let Some(permit) = self.0.permit(deadline).await else {
-            return Ok(None);
-        };
-        let lease = self.0.lease(permit, TIMEOUT).await;
-        lease.map(Some).map_err(|LoginError(error)| error)
+        let permit = self.0.permit(Instant::now() + MAX_WAIT).await;
+        let lease = self
+            .0
+            .lease(permit.ok_or("all connections are in use")?, TIMEOUT)
+            .await;
+        lease.map_err(|LoginError(error)| error)
     }
 
     /// Whether a statement on this connection needs an explicit transaction to run at read committed.
@@ -220,6 +188,28 @@ impl<D: Database> DatabasePool<D> {
         })
         .await
     }
+}
+
+/// Fails while at least `size` commits wait for a synchronous standby. The session of such a commit outlives its connection,
+/// so abandoned calls would use up PostgreSQL's connections.
+pub(crate) async fn check_standbys(connection: &mut impl Connection, size: usize) -> Result<(), BoxError> {
+    if connection.dialect() != Dialect::Postgres {
+        return Ok(());
+    }
+    connection.begin().await?;
+    // Switches to the login user, because the current role may be unable to see the wait events of that user's sessions.
+    connection.execute("set local role none", &[]).await?;
+    // Ignores an error, because an administrator may have revoked access to `pg_stat_activity`.
+    let stalled = connection.execute(SELECT_STALLED, &[]).await.unwrap_or_default();
+    connection.rollback().await?;
+    if stalled < size as u64 {
+        return Ok(());
+    }
+    Err(format!(
+        "{stalled} commits are waiting for a synchronous standby: see pg_stat_replication. Start the standby, or remove it from \
+         synchronous_standby_names"
+    )
+    .into())
 }
 
 /// Begins a transaction in which each statement sees what the previous owner of a lock has committed, whatever the database's default

@@ -5,10 +5,13 @@
 //! - [`Sql`], [`Connection`] and [`Database`] are the interface to a driver, and each supported driver implements them behind a feature.
 //! - The modules `postgres` and `mariadb` open the library's own connections: they parse connection strings, set up TLS, and dial.
 //! - [`Pool`] bounds the connections, and never reuses one whose state is unknown.
+//! - [`check`] refuses a server that could lose commits, [`loan`] lends a transaction to a service's code, and [`redact`] keeps the data of
+//!   rows out of errors.
 //!
 //! The crate is internal: services name `unanimo-postgres`, `unanimo-mariadb`, `unanimo-messages` or `unanimo-http`, which re-export what
 //! they need. It knows nothing of the commit protocol, so a service that only sends messages compiles neither gRPC nor a journal.
 
+pub mod check;
 mod database;
 mod database_pool;
 #[cfg(any(
@@ -18,17 +21,19 @@ mod database_pool;
     feature = "tokio-postgres"
 ))]
 mod drivers;
+pub mod loan;
 #[cfg(feature = "mariadb")]
 pub mod mariadb;
 mod pool;
 #[cfg(feature = "postgres")]
 pub mod postgres;
+pub mod redact;
 pub mod schema;
 mod sql;
 mod statement;
 mod wrong_setting;
 
-pub use database::{Column, Connection, Database, EarlyEnd, Row, with_timeout};
+pub use database::{Column, Connection, Database, EarlyEnd, Row, Step, with_timeout};
 pub use database_pool::{
     DatabaseLease, DatabasePool, POSTGRES_READ_COMMITTED, PooledSession, READ_COMMITTED, TIMEOUT,
     begin_read_committed, limit_server_waits, with_default_timeout,

@@ -103,6 +103,16 @@ impl Connection for CrashingSession {
         found
     }
 
+    async fn execute_all(&mut self, statements: &[(&'static str, &[Value<'_>])]) -> Result<(), BoxError> {
+        let done = self.session.execute_all(statements).await;
+        self.limit.count_call().await;
+        done
+    }
+
+    async fn reset_session(&mut self) -> Result<bool, BoxError> {
+        self.session.reset_session().await
+    }
+
     async fn begin(&mut self) -> Result<(), BoxError> {
         let done = self.session.begin().await;
         self.limit.count_call().await;

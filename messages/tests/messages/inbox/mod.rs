@@ -5,9 +5,12 @@ mod cancelled_statements;
 mod consumers;
 mod crashing_database;
 mod dead_letters;
+mod loans;
 mod lost_clients;
 mod marks;
 mod metrics;
+#[path = "../../../../resources/sql/tests/sql/mistakes.rs"]
+mod mistakes;
 mod offsets;
 mod outages;
 mod own_sqlx;

@@ -10,7 +10,7 @@ use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 use unanimo_messages::saga::{CallKeys, Progress, Saga, Sagas, Status, Step};
 use unanimo_messages::{
-    BoxError, Connection as _, ConsumerOptions, DeadLetters, Dialect, Event, MAX_PAYLOAD, Outbox, Sql as _,
+    BoxError, Connection as _, ConsumerOptions, DeadLetters, Dialect, Event, MAX_PAYLOAD, Outbox,
 };
 
 use super::consumers::quick;
@@ -356,7 +356,7 @@ async fn concurrent_calls_begin_a_saga_once() {
     }
 }
 
-/// The step hides the saga's row from the worker. A step that changes the role or the `search_path` has the same effect.
+/// The step hides the saga's row from the worker.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_step_whose_saga_cannot_be_updated_is_rolled_back() {
     for shop in Shop::both("saga_hidden").await {
@@ -403,51 +403,48 @@ async fn a_step_that_fails_only_at_commit_is_given_up_at_its_deadline() {
 
 const MOVES: &str = "select count(*) from moves";
 
+/// PostgreSQL refuses such a commit.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_step_that_commits_by_itself_stops_for_an_operator_or_at_its_deadline() {
-    for shop in Shop::both("saga_own_commit").await {
-        shop.world
-            .run("create table moves (amount bigint not null)")
-            .await;
-        let pay = async |sql: &mut CrashingSession, _: &mut Order| -> Result<Progress, BoxError> {
-            sql.run("insert into moves values (5)").await?;
-            sql.run("commit").await?;
-            match sql.dialect() {
-                Dialect::Postgres => Err("a later statement has failed".into()),
-                Dialect::MariaDb => Ok(Progress::Done),
-            }
-        };
-        let refund = async |_: &mut CrashingSession, order: &mut Order| -> Result<Progress, BoxError> {
-            order.log.push("refund".to_owned());
-            Ok(Progress::Done)
-        };
-        let saga: Checkout = Saga::new("payments").step(Step::new("pay", pay));
-        let (saga, sagas) = (Arc::new(saga), shop.sagas("payments"));
-        let process = shop.run(&saga, "payments", shop.database(), quick());
-        assert!(shop.begin(&saga, "42").await);
-        wait_for(&sagas, "42", Status::NeedsOperator).await;
-        assert_eq!(shop.world.integers(MOVES).await, [1]);
+    let shop = Shop::start(World::new(Dialect::MariaDb, "saga_own_commit").await).await;
+    shop.world
+        .run("create table moves (amount bigint not null)")
+        .await;
+    let pay = async |sql: &mut CrashingSession, _: &mut Order| -> Result<Progress, BoxError> {
+        sql.run("insert into moves values (5)").await?;
+        sql.run("commit").await?;
+        Ok(Progress::Done)
+    };
+    let refund = async |_: &mut CrashingSession, order: &mut Order| -> Result<Progress, BoxError> {
+        order.log.push("refund".to_owned());
+        Ok(Progress::Done)
+    };
+    let saga: Checkout = Saga::new("payments").step(Step::new("pay", pay));
+    let (saga, sagas) = (Arc::new(saga), shop.sagas("payments"));
+    let process = shop.run(&saga, "payments", shop.database(), quick());
+    assert!(shop.begin(&saga, "42").await);
+    wait_for(&sagas, "42", Status::NeedsOperator).await;
+    assert_eq!(shop.world.integers(MOVES).await, [1]);
 
-        // A retry runs the step once.
-        sagas.retry("42").await.unwrap();
-        shop.world.wait_for(2, MOVES).await;
-        wait_for(&sagas, "42", Status::NeedsOperator).await;
-        let stopped = sagas.state("42").await.unwrap().unwrap();
-        let error = stopped.error.as_deref().unwrap();
-        assert!(error.contains("committed its own transaction"), "{error}");
-        sagas.skip(&stopped).await.unwrap();
-        wait_for(&sagas, "42", Status::Finished).await;
-        assert_eq!(shop.world.integers(MOVES).await, [2]);
-        process.abort();
+    // A retry runs the step once.
+    sagas.retry("42").await.unwrap();
+    shop.world.wait_for(2, MOVES).await;
+    wait_for(&sagas, "42", Status::NeedsOperator).await;
+    let stopped = sagas.state("42").await.unwrap().unwrap();
+    let error = stopped.error.as_deref().unwrap();
+    assert!(error.contains("committed its own transaction"), "{error}");
+    sagas.skip(&stopped).await.unwrap();
+    wait_for(&sagas, "42", Status::Finished).await;
+    assert_eq!(shop.world.integers(MOVES).await, [2]);
+    process.abort();
 
-        let late = Step::new("pay", pay).compensate(refund).within(Duration::ZERO);
-        let saga: Arc<Checkout> = Arc::new(Saga::new("late").step(late));
-        let process = shop.run(&saga, "late", shop.database(), quick());
-        assert!(shop.begin(&saga, "42").await);
-        let log = wait_for(&shop.sagas("late"), "42", Status::Compensated).await;
-        assert_eq!(log, ["refund"]);
-        process.abort();
-    }
+    let late = Step::new("pay", pay).compensate(refund).within(Duration::ZERO);
+    let saga: Arc<Checkout> = Arc::new(Saga::new("late").step(late));
+    let process = shop.run(&saga, "late", shop.database(), quick());
+    assert!(shop.begin(&saga, "42").await);
+    let log = wait_for(&shop.sagas("late"), "42", Status::Compensated).await;
+    assert_eq!(log, ["refund"]);
+    process.abort();
 }
 
 /// Runs saga 42 until it needs an operator, because its step has inserted a row into `moves` and committed the SQL transaction itself. The
@@ -474,39 +471,37 @@ async fn stop_at_own_commit(shop: &Shop, name: &str) -> JoinHandle<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_retry_of_its_dead_letter_repeats_a_step_that_has_committed_by_itself() {
-    for shop in Shop::both("saga_letter_retried").await {
-        let process = stop_at_own_commit(&shop, "payments").await;
-        let wait_for_stop_after = async |runs: i64| {
-            shop.world.wait_for(runs, MOVES).await;
-            wait_for(&shop.sagas("payments"), "42", Status::NeedsOperator).await;
-            assert_eq!(shop.world.integers(MOVES).await, [runs]);
-        };
-        let letters = DeadLetters::new(shop.world.database.clone());
-        let letter = letters.list(0, 1).await.unwrap().remove(0);
-        letters.retry(letter.number).await.unwrap();
-        wait_for_stop_after(2).await;
-        assert_eq!(letters.retry_all("payments").await.unwrap(), 1);
-        wait_for_stop_after(3).await;
-        process.abort();
-    }
+    let shop = Shop::start(World::new(Dialect::MariaDb, "saga_letter_retried").await).await;
+    let process = stop_at_own_commit(&shop, "payments").await;
+    let wait_for_stop_after = async |runs: i64| {
+        shop.world.wait_for(runs, MOVES).await;
+        wait_for(&shop.sagas("payments"), "42", Status::NeedsOperator).await;
+        assert_eq!(shop.world.integers(MOVES).await, [runs]);
+    };
+    let letters = DeadLetters::new(shop.world.database.clone());
+    let letter = letters.list(0, 1).await.unwrap().remove(0);
+    letters.retry(letter.number).await.unwrap();
+    wait_for_stop_after(2).await;
+    assert_eq!(letters.retry_all("payments").await.unwrap(), 1);
+    wait_for_stop_after(3).await;
+    process.abort();
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_operator_compensates_a_step_that_has_committed_by_itself() {
-    for shop in Shop::both("saga_commit_undone").await {
-        let process = stop_at_own_commit(&shop, "payments").await;
-        let sagas = shop.sagas("payments");
-        sagas.compensate("42").await.unwrap();
-        wait_for(&sagas, "42", Status::Compensated).await;
-        assert_eq!(shop.world.integers(MOVES).await, [0]);
-        process.abort();
-    }
+    let shop = Shop::start(World::new(Dialect::MariaDb, "saga_commit_undone").await).await;
+    let process = stop_at_own_commit(&shop, "payments").await;
+    let sagas = shop.sagas("payments");
+    sagas.compensate("42").await.unwrap();
+    wait_for(&sagas, "42", Status::Compensated).await;
+    assert_eq!(shop.world.integers(MOVES).await, [0]);
+    process.abort();
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_saga_that_stops_after_one_attempt_is_logged_as_needing_an_operator() {
     log::start();
-    let shop = Shop::start(World::new(Dialect::Postgres, "saga_stop_logged").await).await;
+    let shop = Shop::start(World::new(Dialect::MariaDb, "saga_stop_logged").await).await;
     let process = stop_at_own_commit(&shop, "stopped").await;
     let line = ["message needs an operator", "consumer=stopped", "attempts=1"];
     assert_eq!(log::lines(&line), 1);
@@ -516,16 +511,16 @@ async fn a_saga_that_stops_after_one_attempt_is_logged_as_needing_an_operator() 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_failed_check_for_a_commit_by_the_step_is_logged() {
     log::start();
-    let shop = Shop::start(World::new(Dialect::Postgres, "saga_unchecked").await).await;
+    let shop = Shop::start(World::new(Dialect::MariaDb, "saga_unchecked").await).await;
     let hide = async |sql: &mut CrashingSession, _: &mut Order| -> Result<Progress, BoxError> {
-        sql.run("commit").await?;
+        sql.run("commit; set session transaction read write").await?;
         sql.run("alter table unanimo_sagas rename to hidden").await?;
         Err("a later statement has failed".into())
     };
     let saga: Arc<Checkout> = Arc::new(Saga::new("unchecked").step(Step::new("hide", hide)));
     let process = shop.run(&saga, "unchecked", shop.database(), quick());
     assert!(shop.begin(&saga, "42").await);
-    let line = ["cannot check whether", "saga=unchecked", "does not exist"];
+    let line = ["cannot check whether", "saga=unchecked", "doesn't exist"];
     wait_until("a warning", async || log::lines(&line) > 0).await;
     process.abort();
 }
@@ -560,11 +555,11 @@ async fn sagas_are_listed_while_a_serializable_branch_is_in_doubt() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_automatic_retry_does_not_repeat_a_step_that_has_committed_by_itself() {
-    let shop = Shop::start(World::new(Dialect::Postgres, "saga_auto_retry").await).await;
+    let shop = Shop::start(World::new(Dialect::MariaDb, "saga_auto_retry").await).await;
     let process = stop_at_own_commit(&shop, "payments").await;
-    // With this constraint, a retry that sent another command would fail and leave the key blocked.
+    // With this trigger, a retry that sent another command would fail and leave the key blocked.
     shop.world
-        .run("alter table unanimo_outbox add check (false) not valid")
+        .run("create trigger refuse before insert on unanimo_outbox for each row signal sqlstate '45000'")
         .await;
     // Makes the dead letter due for an automatic retry, as happens if the worker cannot check whether the step has committed.
     shop.world.run("update unanimo_blocked_keys set due = 0").await;

@@ -103,6 +103,20 @@ impl Connection for Session {
         }
     }
 
+    async fn execute_all(&mut self, statements: &[(&'static str, &[Value<'_>])]) -> Result<(), BoxError> {
+        match self {
+            Self::Postgres(connection) => connection.execute_all(statements).await,
+            Self::MariaDb(connection) => connection.execute_all(statements).await,
+        }
+    }
+
+    async fn reset_session(&mut self) -> Result<bool, BoxError> {
+        match self {
+            Self::Postgres(connection) => connection.reset_session().await,
+            Self::MariaDb(connection) => connection.reset_session().await,
+        }
+    }
+
     async fn begin_with(
         &mut self,
         statements: &[(&'static str, &[Value<'_>])],

@@ -11,7 +11,7 @@ use tokio::runtime::Handle;
 use unanimo_core::error_chain;
 
 use super::mysql_async::encode;
-use crate::database::{Column, Connection, Database, EarlyEnd, Row};
+use crate::database::{Column, Connection, Database, EarlyEnd, Row, Step, split_script};
 use crate::mariadb::checked::CheckedConnection;
 use crate::mariadb::connection_string::ConnectError;
 use crate::mariadb::connector::{Connector, SessionKey};
@@ -20,18 +20,16 @@ use crate::sql::{BoxError, Dialect, Sql, Value};
 
 /// Begins a transaction with a savepoint. Disables autocommit, which would commit any statements that a handler runs after the server has
 /// rolled back. Such statements begin another transaction instead, whose missing savepoint makes `COMMIT` fail.
-const BEGIN: &str = "begin not atomic set @unanimo_autocommit = @@autocommit; set autocommit = 0; \
-     start transaction; savepoint unanimo_transaction; end";
+const BEGIN: &str = "set @unanimo_autocommit = @@autocommit; set autocommit = 0; \
+     start transaction; savepoint unanimo_transaction";
 
 /// As [`BEGIN`], if the session's `autocommit` is already saved.
-const BEGIN_AGAIN: &str =
-    "begin not atomic set autocommit = 0; start transaction; savepoint unanimo_transaction; end";
+const BEGIN_AGAIN: &str = "set autocommit = 0; start transaction; savepoint unanimo_transaction";
 
-const COMMIT: &str = "begin not atomic release savepoint unanimo_transaction; commit and no chain no release; \
-     set autocommit = @unanimo_autocommit; end";
+const COMMIT: &str = "release savepoint unanimo_transaction; commit and no chain no release; \
+     set autocommit = @unanimo_autocommit";
 
-const ROLLBACK: &str =
-    "begin not atomic rollback and no chain no release; set autocommit = @unanimo_autocommit; end";
+const ROLLBACK: &str = "rollback and no chain no release; set autocommit = @unanimo_autocommit";
 
 /// The server's error code for a savepoint that does not exist.
 const NO_SAVEPOINT: u16 = 1305;
@@ -51,9 +49,10 @@ impl Sql for Branch {
     }
 }
 
-/// A service's MariaDB database, for consumers, sagas and the HTTP layer.
+/// A service's MariaDB or MySQL database, for consumers, sagas and the HTTP layer.
 ///
-/// The server ends a transaction that is idle for five minutes, or for the server's `idle_transaction_timeout` if that is set.
+/// The server ends a transaction that is idle for five minutes, or for the server's `idle_transaction_timeout` if that is set. MySQL closes any
+/// connection that is idle for five minutes.
 #[derive(Clone)]
 pub struct MariaDbConnector(Arc<Connector>);
 
@@ -144,6 +143,8 @@ impl Sql for MariaDbConnection {
     }
 
     async fn execute(&mut self, statement: &'static str, values: &[Value<'_>]) -> Result<u64, BoxError> {
+        // An earlier failure belongs to a transaction that a statement has ended.
+        self.has_failed &= self.connection.status_has_transaction() != Some(false);
         let done = self.connection.usable()?.execute(statement, values).await;
         self.has_failed |= done.is_err();
         done
@@ -165,6 +166,24 @@ impl Connection for MariaDbConnection {
             columns.collect::<Result<_, _>>().map(Row)
         };
         rows.into_iter().map(row).collect()
+    }
+
+    async fn execute_all(&mut self, statements: &[Step<'_>]) -> Result<(), BoxError> {
+        let (script, others) = split_script(statements);
+        self.connection.drain().await?;
+        if let Some(script) = script {
+            self.connection.run(&script).await?;
+        }
+        for &(statement, values) in others {
+            self.execute(statement, values).await?;
+        }
+        Ok(())
+    }
+
+    async fn reset_session(&mut self) -> Result<bool, BoxError> {
+        self.connection.check_replies().await?;
+        (self.has_begun, self.has_failed) = (false, false);
+        Ok(self.key.reset(self.connection.usable()?).await?)
     }
 
     async fn begin(&mut self) -> Result<(), BoxError> {
@@ -195,11 +214,7 @@ impl Connection for MariaDbConnection {
         };
         let error = match error {
             Error::Server(error) if error.code == NO_SAVEPOINT => {
-                let idle = self
-                    .connection
-                    .run("select 1 from dual where not @@in_transaction")
-                    .await;
-                let has_lost_statements = !idle.is_ok_and(|rows| rows.len() == 1);
+                let has_lost_statements = self.connection.is_in_transaction().await.unwrap_or(true);
                 EarlyEnd { has_lost_statements }.into()
             }
             error => error.into(),
@@ -212,6 +227,7 @@ impl Connection for MariaDbConnection {
     async fn rollback(&mut self) -> Result<(), BoxError> {
         // An unread error would keep the driver from sending the rollback, and the next `begin` would commit.
         let _ = self.connection.drain().await;
+        self.has_failed = false;
         let rollback = if take(&mut self.has_begun) {
             ROLLBACK
         } else {

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use mysql_async::prelude::Queryable as _;
+use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Params, Transaction, Value as Parameter};
 
 use crate::sql::{BoxError, Dialect, Sql, Value};
@@ -31,8 +31,7 @@ impl Sql for Conn {
 
     async fn execute(&mut self, statement: &'static str, values: &[Value<'_>]) -> Result<u64, BoxError> {
         check_usable(self)?;
-        let (statement, parameters) = encode(statement, values);
-        self.exec_drop(statement, parameters).await?;
+        execute(self, statement, values).await?;
         Ok(self.affected_rows())
     }
 }
@@ -44,10 +43,22 @@ impl Sql for Transaction<'_> {
 
     async fn execute(&mut self, statement: &'static str, values: &[Value<'_>]) -> Result<u64, BoxError> {
         check_usable(self)?;
-        let (statement, parameters) = encode(statement, values);
-        self.exec_drop(statement, parameters).await?;
+        execute(self, statement, values).await?;
         Ok(self.affected_rows())
     }
+}
+
+/// Sends a statement without values as text, because MySQL cannot prepare all of them, such as `savepoint`.
+async fn execute(
+    connection: &mut impl Queryable,
+    statement: &'static str,
+    values: &[Value<'_>],
+) -> Result<(), mysql_async::Error> {
+    if values.is_empty() {
+        return connection.query_drop(statement).await;
+    }
+    let (statement, parameters) = encode(statement, values);
+    connection.exec_drop(statement, parameters).await
 }
 
 /// The driver's form of a statement and its parameters.

@@ -9,7 +9,7 @@ use tokio_postgres::{Client, Error, Row as SqlRow, SimpleQueryMessage, Statement
 
 use super::LAGGING_REPLY;
 use super::tokio_postgres::{StatementCache, parameters, typed};
-use crate::database::{Column, Connection, Database, Row, begin_in_steps};
+use crate::database::{Column, Connection, Database, Row, Step, split_script};
 use crate::postgres::connector::{ConnectError, Connector};
 use crate::postgres::sql::Sql as Branch;
 use crate::sql::{BoxError, Dialect, Sql, Value};
@@ -133,6 +133,34 @@ impl PostgresConnection {
         Ok(self.connection.client())
     }
 
+    /// Runs statements in one round trip, and returns their row counts. The driver sends each request when its future is first polled, so
+    /// they keep their order.
+    async fn pipeline(&mut self, statements: &[Step<'_>]) -> Result<Vec<u64>, BoxError> {
+        let (script, others) = split_script(statements);
+        let mut prepared = Vec::with_capacity(others.len());
+        for &(statement, values) in others {
+            prepared.push(self.prepare_cached(statement, values).await?);
+        }
+        let client = self.connection.client();
+        let executions = others
+            .iter()
+            .zip(&prepared)
+            .map(|(&(statement, values), prepared)| execute(client, statement, prepared.as_ref(), values));
+        let reply = async {
+            match &script {
+                Some(script) => client.simple_query(script).await,
+                None => Ok(Vec::new()),
+            }
+        };
+        let (reply, rows) = match self.statements {
+            Some(_) => try_join(reply, try_join_all(executions)).await?,
+            // Step by step: if the script fails outside of a transaction, a pooler could run the rest in another client's session.
+            None => (reply.await?, try_join_all(executions).await?),
+        };
+        check_reply(&reply, statements.len() - others.len())?;
+        Ok(row_counts(&reply).chain(rows).collect())
+    }
+
     async fn prepare_cached(
         &mut self,
         statement: &'static str,
@@ -153,13 +181,7 @@ impl Sql for PostgresConnection {
 
     async fn execute(&mut self, statement: &'static str, values: &[Value<'_>]) -> Result<u64, BoxError> {
         let prepared = self.prepare_cached(statement, values).await?;
-        let client = self.connection.client();
-        Ok(match prepared {
-            Some(prepared) => client.execute(&prepared, &parameters(values)).await?,
-            // Sends statement and parameters together, because a pooler may use another session for each message outside of a
-            // transaction.
-            None => client.execute_typed(statement, &typed(values)).await?,
-        })
+        Ok(execute(self.connection.client(), statement, prepared.as_ref(), values).await?)
     }
 }
 
@@ -199,25 +221,17 @@ impl Connection for PostgresConnection {
         Ok(())
     }
 
+    async fn execute_all(&mut self, statements: &[Step<'_>]) -> Result<(), BoxError> {
+        self.pipeline(statements).await.map(drop)
+    }
+
     async fn begin_with(
         &mut self,
         statements: &[(&'static str, &[Value<'_>])],
     ) -> Result<Vec<u64>, BoxError> {
-        let mut prepared = Vec::with_capacity(statements.len());
-        for &(statement, values) in statements {
-            let Some(statement) = self.prepare_cached(statement, values).await? else {
-                return begin_in_steps(self, statements).await;
-            };
-            prepared.push((statement, parameters(values)));
-        }
-        // The driver sends each request when its future is first polled, so they share a round trip, in this order.
-        let client = self.connection.client();
-        let rows = prepared
-            .iter()
-            .map(|(statement, values)| client.execute(statement, values));
-        Ok(try_join(client.batch_execute("begin"), try_join_all(rows))
-            .await?
-            .1)
+        let begin: [Step<'_>; 1] = [("begin", &[])];
+        let rows = self.pipeline(&[&begin, statements].concat()).await?;
+        Ok(rows.into_iter().skip(1).collect())
     }
 
     async fn commit_with(&mut self, statement: &'static str, values: &[Value<'_>]) -> Result<(), BoxError> {
@@ -232,12 +246,30 @@ impl Connection for PostgresConnection {
     }
 }
 
-/// Fails unless the reply to a commit covers this many statements. After a refused `COPY` the server sends an extra, empty reply, which the
+async fn execute(
+    client: &Client,
+    statement: &str,
+    prepared: Option<&Statement>,
+    values: &[Value<'_>],
+) -> Result<u64, Error> {
+    match prepared {
+        Some(prepared) => client.execute(prepared, &parameters(values)).await,
+        // Sends statement and parameters together, because a pooler may use another session for each message outside of a transaction.
+        None => client.execute_typed(statement, &typed(values)).await,
+    }
+}
+
+fn row_counts(reply: &[SimpleQueryMessage]) -> impl Iterator<Item = u64> {
+    reply.iter().filter_map(|message| match message {
+        SimpleQueryMessage::CommandComplete(rows) => Some(*rows),
+        _ => None,
+    })
+}
+
+/// Fails unless a reply covers this many statements. After a refused `COPY` the server sends an extra, empty reply, which the
 /// driver gives to the next statement.
 fn check_reply(reply: &[SimpleQueryMessage], statements: usize) -> Result<(), BoxError> {
-    let is_complete =
-        |message: &&SimpleQueryMessage| matches!(message, SimpleQueryMessage::CommandComplete(_));
-    match reply.iter().filter(is_complete).count() == statements {
+    match row_counts(reply).count() == statements {
         true => Ok(()),
         false => Err(LAGGING_REPLY.into()),
     }

@@ -1,7 +1,9 @@
 //! Adapters for sqlx 0.9 and 0.8 on PostgreSQL: connections, including `&mut *transaction`, and pools as a service's database.
 
-use super::LAGGING_REPLY;
-use crate::database::{Column, Connection, Database, Row};
+use futures::TryStreamExt as _;
+
+use super::{LAGGING_REPLY, REACHES_SERVER, UNSUPPORTED};
+use crate::database::{Column, Connection, Database, Row, Step, split_script};
 use crate::sql::{BoxError, Dialect, Sql, Value};
 
 /// A query with its parameters.
@@ -54,8 +56,31 @@ macro_rules! end_with_echo {
     }};
 }
 
+/// Runs statements, those without parameters at their start as one text, and returns their row counts. `$text` makes that text a query.
+macro_rules! execute_all {
+    ($sqlx:ident, $text:expr, $connection:expr, $statements:expr) => {{
+        let (script, others) = split_script($statements);
+        let mut rows: Vec<u64> = Vec::new();
+        if let Some(script) = script {
+            let results =
+                $sqlx::Executor::execute_many(&mut *$connection, $sqlx::raw_sql($text(script.as_str())));
+            rows = results
+                .map_ok(|result| result.rows_affected())
+                .try_collect()
+                .await?;
+        }
+        if rows.len() + others.len() != $statements.len() {
+            return Err(LAGGING_REPLY.into());
+        }
+        for &(statement, values) in others {
+            rows.push(Sql::execute(&mut *$connection, statement, values).await?);
+        }
+        rows
+    }};
+}
+
 macro_rules! implement {
-    ($sqlx:ident) => {
+    ($sqlx:ident, $text:expr) => {
         impl Sql for $sqlx::PgConnection {
             fn dialect(&self) -> Dialect {
                 Dialect::Postgres
@@ -80,6 +105,27 @@ macro_rules! implement {
                 let mut connection = self.acquire().await?.detach();
                 raise_count!($sqlx, connection);
                 Ok(connection)
+            }
+
+            /// Logs in with a startup option, which the server turns into a setting, whereas a pooler refuses or ignores it.
+            async fn owns_sessions(&self) -> Result<bool, BoxError> {
+                let options = (*self.connect_options())
+                    .clone()
+                    .options([(REACHES_SERVER, "yes")]);
+                match $sqlx::ConnectOptions::connect(&options).await {
+                    Ok(mut probe) => {
+                        let find = "select where current_setting($1, true) = 'yes'";
+                        Ok(Sql::execute(&mut probe, find, &[Value::Text(REACHES_SERVER)]).await? == 1)
+                    }
+                    Err($sqlx::Error::Database(error))
+                        if error
+                            .code()
+                            .is_some_and(|code| UNSUPPORTED.contains(&&*code)) =>
+                    {
+                        Ok(false)
+                    }
+                    Err(error) => Err(error.into()),
+                }
             }
         }
 
@@ -140,6 +186,20 @@ macro_rules! implement {
                 Ok(())
             }
 
+            async fn execute_all(&mut self, statements: &[Step<'_>]) -> Result<(), BoxError> {
+                execute_all!($sqlx, $text, self, statements);
+                Ok(())
+            }
+
+            async fn begin_with(
+                &mut self,
+                statements: &[(&'static str, &[Value<'_>])],
+            ) -> Result<Vec<u64>, BoxError> {
+                let begin: [Step<'_>; 1] = [("begin", &[])];
+                let all = [&begin, statements].concat();
+                Ok(execute_all!($sqlx, $text, self, &all).split_off(1))
+            }
+
             async fn commit_with(
                 &mut self,
                 statement: &'static str,
@@ -155,6 +215,6 @@ macro_rules! implement {
 }
 
 #[cfg(feature = "sqlx")]
-implement!(sqlx);
+implement!(sqlx, sqlx::AssertSqlSafe);
 #[cfg(feature = "sqlx08")]
-implement!(sqlx08);
+implement!(sqlx08, std::convert::identity);

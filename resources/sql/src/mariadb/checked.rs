@@ -116,8 +116,14 @@ impl CheckedConnection {
         !QueryResult::<TextProtocol>::new(&mut self.connection).is_empty()
     }
 
+    /// Asks the server whether a transaction is open.
+    pub(crate) async fn is_in_transaction(&mut self) -> Result<bool, Error> {
+        self.run("do 0").await?;
+        Ok(self.status_has_transaction() == Some(true))
+    }
+
     /// Whether a transaction is open, according to the last reply. None after an error.
-    fn status_has_transaction(&self) -> Option<bool> {
+    pub(crate) fn status_has_transaction(&self) -> Option<bool> {
         let status = self.connection.last_ok_packet()?.status_flags();
         Some(status.contains(StatusFlags::SERVER_STATUS_IN_TRANS))
     }

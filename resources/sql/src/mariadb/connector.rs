@@ -6,7 +6,7 @@ use mysql_async::Conn;
 use mysql_async::prelude::Queryable as _;
 
 use super::connection_string::{ConnectError, parse};
-use super::target::{ConnectionError, Target};
+use super::target::{ConnectionError, DEFAULTS, Target};
 use crate::database_pool::with_default_timeout;
 use crate::sql::BoxError;
 
@@ -31,6 +31,25 @@ pub struct SessionKey(u128);
 impl SessionKey {
     fn lock(self) -> String {
         format!("'unanimo_session/{:032x}'", self.0)
+    }
+
+    /// The statements that set up the session with this key.
+    fn settings(self) -> String {
+        format!("{SETTINGS}; do get_lock({}, 0)", self.lock())
+    }
+
+    /// Resets the session with this key, and sets it up again. False if the session is not the same as after a login: the server runs
+    /// `init_connect` only then.
+    pub(crate) async fn reset(self, connection: &mut Conn) -> Result<bool, mysql_async::Error> {
+        if connection.query_first("select @@init_connect <> ''").await? == Some(true)
+            || !connection.reset().await?
+        {
+            return Ok(false);
+        }
+        connection
+            .query_drop(format!("{DEFAULTS}; {}", self.settings()))
+            .await?;
+        Ok(true)
     }
 }
 
@@ -63,8 +82,7 @@ impl Connector {
     #[doc(hidden)]
     pub async fn connect_killable(&self) -> Result<(Conn, SessionKey), ConnectionError> {
         let key = SessionKey(rand::random());
-        let settings = format!("{SETTINGS}; do get_lock({}, 0)", key.lock());
-        Ok((self.target.connect_with(&settings).await?, key))
+        Ok((self.target.connect_with(&key.settings()).await?, key))
     }
 
     /// Kills a session from a new connection. Returns an error if the session has already ended.

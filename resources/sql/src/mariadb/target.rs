@@ -24,7 +24,7 @@ const KEEPALIVE: Duration = Duration::from_secs(30);
 
 /// Restores defaults that a server may have changed: a commit begins no new transaction, a query returns all its rows, and text is UTF-8,
 /// as the driver assumes. `set names` would also replace a UTF-8 collation that the server has chosen.
-const DEFAULTS: &str = "set completion_type = no_chain, sql_select_limit = 18446744073709551615, \
+pub const DEFAULTS: &str = "set completion_type = no_chain, sql_select_limit = 18446744073709551615, \
      character_set_client = utf8mb4, character_set_results = utf8mb4, \
      collation_connection = if(@@character_set_connection = 'utf8mb4', @@collation_connection, 'utf8mb4_general_ci')";
 

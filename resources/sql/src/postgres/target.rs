@@ -9,7 +9,6 @@ use thiserror::Error;
 use tokio::time::timeout;
 use tokio_postgres::Config;
 use tokio_postgres::config::{Host, LoadBalanceHosts, TargetSessionAttrs};
-use tokio_postgres::error::SqlState;
 use unanimo_core::{error_chain, trim_secret};
 use unanimo_dial::{HostAddresses, explain_certificate_error};
 
@@ -17,6 +16,7 @@ use super::driver::{BoxError, Cause, Driver};
 use super::hosts::{count_hosts, first_success, host_name, split_hosts};
 use super::quoting::identifier;
 use super::sql::{Sql, TokioPostgres};
+use crate::drivers::{REACHES_SERVER, UNSUPPORTED};
 
 /// Default timeouts, which the connection string can change. The operating system's defaults are minutes to hours.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -38,10 +38,6 @@ const SETUP_TIMEOUT: Duration = Duration::from_secs(60);
 /// [`UNACKNOWLEDGED_TIMEOUT`].
 const KEEPALIVE_IDLE: Duration = Duration::from_secs(10);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
-
-/// A startup option that the server turns into a session setting, whereas a pooler refuses or ignores it. This shows whether the
-/// connection leads through a pooler.
-const REACHES_SERVER: &str = "unanimo.reaches_server";
 
 const MIXED_HOSTS: &str = "the connection leads to a pooler, but an earlier one led directly to a server: list only servers or \
                            only poolers in the connection string";
@@ -388,7 +384,7 @@ fn is_unsupported(error: &ConnectionError) -> bool {
         return false;
     };
     matches!(TokioPostgres::cause(&**error), Some(Cause::Server { code, .. })
-        if code == SqlState::PROTOCOL_VIOLATION.code() || code == SqlState::FEATURE_NOT_SUPPORTED.code())
+        if UNSUPPORTED.contains(&&*code))
 }
 
 #[cfg(test)]

@@ -1,0 +1,145 @@
+//! Refuses a server that could lose a commit that it has confirmed, or keep changes that were rolled back.
+//!
+//! Every user of the layer relies on both: a participant's vote, an acknowledged message and a stored response each promise that a commit
+//! stays. What a session can override, such as PostgreSQL's `synchronous_commit`, is overridden instead. A service that accepts the loss, as
+//! on a test server, names the setting or the table in the environment variable [`ACCEPT`].
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use thiserror::Error;
+
+use crate::database::Connection;
+use crate::sql::{BoxError, Dialect};
+use crate::wrong_setting::{WrongSetting, join_settings};
+
+/// The environment variable with the settings and tables that the check lets pass, separated by commas.
+pub const ACCEPT: &str = "UNANIMO_ACCEPT_DATA_LOSS";
+
+/// Returns the name and the value of each unsafe setting of PostgreSQL.
+pub const POSTGRES_SETTINGS: &str = "select 'fsync', 'off' where current_setting('fsync') = 'off'";
+
+/// The same for MariaDB and MySQL. The value 3 syncs even more often than 1.
+pub const MARIADB_SETTINGS: &str = "select 'innodb_flush_log_at_trx_commit', concat(@@innodb_flush_log_at_trx_commit) from dual \
+     where @@innodb_flush_log_at_trx_commit not in (1, 3) \
+     union all select 'sync_binlog', concat(@@sync_binlog) from dual where @@log_bin and @@sync_binlog <> 1";
+
+/// Returns the name and the engine of each table in the session's database that a rollback does not restore.
+pub const MARIADB_TABLES: &str = "select table_name, engine from information_schema.tables where table_schema = database() \
+     and table_type in ('BASE TABLE', 'SYSTEM VERSIONED') and engine <> 'InnoDB' order by table_name";
+
+/// The settings that the queries above return, each with its consequence and its remedy.
+const REMEDIES: [(&str, &str); 3] = [
+    (
+        "fsync",
+        "a power failure loses commits. Run `alter system set fsync = on` and `select pg_reload_conf()`",
+    ),
+    (
+        "innodb_flush_log_at_trx_commit",
+        "a power failure loses commits. Run `set global innodb_flush_log_at_trx_commit = 1`, and set it in the server's configuration",
+    ),
+    (
+        "sync_binlog",
+        "after a power failure the server rolls back transactions that are missing from the binary log. Run `set global sync_binlog = 1`, \
+         and set it in the server's configuration",
+    ),
+];
+
+/// The server is refused.
+#[derive(Debug, Error)]
+#[error("unsupported server settings: {}", join_settings(.0))]
+pub struct UnsafeServer(pub Vec<WrongSetting>);
+
+/// The check of the servers that one pool connects to. After a failover that is another server, so each connection checks the settings. The
+/// tables are checked until they have passed once, because listing them is slow in a large database.
+#[derive(Default)]
+pub struct ServerCheck {
+    has_safe_tables: AtomicBool,
+}
+
+impl ServerCheck {
+    /// Checks the server of a new connection.
+    ///
+    /// # Errors
+    ///
+    /// [`UnsafeServer`], or a query has failed.
+    pub async fn run(&self, sql: &mut impl Connection) -> Result<(), BoxError> {
+        let mut rows = Vec::new();
+        if sql.dialect() == Dialect::Postgres {
+            rows.extend(sql.query(POSTGRES_SETTINGS, &[]).await?);
+        } else {
+            rows.extend(sql.query(MARIADB_SETTINGS, &[]).await?);
+            if !self.has_safe_tables.load(Ordering::Relaxed) {
+                rows.extend(sql.query(MARIADB_TABLES, &[]).await?);
+            }
+        }
+        refuse(rows.iter().filter_map(|row| row.text(0).zip(row.text(1))))?;
+        self.has_safe_tables.store(true, Ordering::Relaxed);
+        Ok(())
+    }
+}
+
+/// Judges the rows of this module's queries, for a caller that runs them itself.
+///
+/// # Errors
+///
+/// A row is not named in [`ACCEPT`].
+pub fn refuse(rows: impl IntoIterator<Item = (String, String)>) -> Result<(), UnsafeServer> {
+    refuse_unless(&std::env::var(ACCEPT).unwrap_or_default(), rows)
+}
+
+fn refuse_unless(
+    accepted: &str,
+    rows: impl IntoIterator<Item = (String, String)>,
+) -> Result<(), UnsafeServer> {
+    let is_accepted = |name: &str| accepted.split(',').any(|one| one.trim() == name);
+    let refused = rows.into_iter().filter(|(name, _)| !is_accepted(name));
+    let wrong: Vec<WrongSetting> = refused.map(|(name, value)| explain(&name, value)).collect();
+    match wrong.is_empty() {
+        true => Ok(()),
+        false => Err(UnsafeServer(wrong)),
+    }
+}
+
+fn explain(name: &str, value: String) -> WrongSetting {
+    let accept = format!("To accept this, add {name} to the environment variable {ACCEPT}");
+    match REMEDIES.iter().find(|(setting, _)| *setting == name) {
+        Some((name, remedy)) => WrongSetting {
+            name,
+            value,
+            remedy: format!("{remedy}. {accept}"),
+        },
+        None => WrongSetting {
+            name: "engine",
+            value: format!("{value} for the table {name}"),
+            remedy: format!(
+                "a rollback keeps its changes. Run `alter table {name} engine = InnoDB`. {accept}"
+            ),
+        },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_what_is_named_is_accepted() {
+        let rows = [("sync_binlog", "0"), ("log", "Aria"), ("log2", "MyISAM")];
+        for (accepted, expected) in [
+            (
+                "",
+                &["0", "Aria for the table log", "MyISAM for the table log2"][..],
+            ),
+            ("log", &["0", "MyISAM for the table log2"]),
+            ("log2, sync_binlog", &["Aria for the table log"]),
+            ("log,log2,sync_binlog", &[]),
+        ] {
+            let rows = rows.map(|(name, value)| (name.to_owned(), value.to_owned()));
+            let wrong = refuse_unless(accepted, rows)
+                .err()
+                .map_or_else(Vec::new, |error| error.0);
+            let values: Vec<&str> = wrong.iter().map(|setting| &*setting.value).collect();
+            assert_eq!(values, expected, "{accepted}");
+        }
+    }
+}
