@@ -31,9 +31,14 @@ pub(crate) fn endings(dialect: Dialect) -> Vec<Ending> {
         Dialect::Postgres => &["select 1 / 0", EFFECT],
         Dialect::MariaDb => &["truncate cards", EFFECT],
     };
+    // MySQL lets a transaction that begins within the lent one write, too. Its caller's work is set aside anyway.
+    let helper: &[&str] = match dialect {
+        Dialect::Postgres => &["begin", EFFECT, "commit", EFFECT],
+        Dialect::MariaDb => &["begin", "delete from cards", "commit", EFFECT],
+    };
     let all: [(&[&str], bool); 6] = [
         (&["commit"], is_mariadb),
-        (&["begin", EFFECT, "commit", EFFECT], is_mariadb),
+        (helper, is_mariadb),
         (&["begin", EFFECT, "rollback"], is_mariadb),
         (&["rollback", EFFECT], false),
         (&["rollback", "begin", EFFECT, "commit"], false),
