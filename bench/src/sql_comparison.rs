@@ -30,17 +30,17 @@ pub struct SqlComparison {
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct SqlSummary {
     /// Throughput of transactions, relative to payments that the databases prepare and commit without a coordinator, 16 in
-    /// flight. Target: 0.8.
+    /// flight.
     pub ratio_prepared_16: f64,
-    /// Like `ratio_prepared_16`, with 64 in flight. Target: 0.8.
+    /// Like `ratio_prepared_16`, with 64 in flight.
     pub ratio_prepared_64: f64,
     /// Throughput of transactions, relative to payments in plain SQL transactions, 16 in flight.
     pub ratio_plain_16: f64,
     /// Like `ratio_plain_16`, with 64 in flight.
     pub ratio_plain_64: f64,
-    /// Median latency of a single transaction, relative to two concurrent plain SQL transactions, one at each bank. Target: 2.5.
+    /// Median latency of a single transaction, relative to two concurrent plain SQL transactions, one at each bank.
     pub ratio_latency_1: f64,
-    /// Forced writes of a database for each promise. Target: 1.
+    /// Forced writes of a database for each promise.
     pub forced_writes_per_promise: f64,
     /// The distribution of each ratio over the turns.
     pub spread: SqlRatios,

@@ -1,4 +1,4 @@
-//! The headline figures, with the project's targets.
+//! The headline figures.
 
 use serde::Serialize;
 
@@ -12,31 +12,31 @@ use crate::{Figures, Floor, MembersTurn, Pace, PaymentMode, PointResult, SingleT
 /// The last line of the output of `--json`. Figures that were not measured are `null`.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Summary {
-    /// Throughput of transactions, relative to plain calls, 256 in flight. Target: 0.6.
+    /// Throughput of transactions, relative to plain calls, 256 in flight.
     pub ratio_throughput_256: Option<f64>,
-    /// Median latency of a single transaction, relative to two forced writes and three calls, median of all turns. Target: 2.0.
+    /// Median latency of a single transaction, relative to two forced writes and three calls, median of all turns.
     pub ratio_latency_1: Option<f64>,
     /// Raft entries for each transaction, 256 in flight.
     pub raft_entries_per_commit_256: Option<f64>,
-    /// Forced writes of all processes for each transaction, 256 in flight. Target: 0.5.
+    /// Forced writes of all processes for each transaction, 256 in flight.
     pub fsyncs_per_commit_256: Option<f64>,
     /// CPU seconds of all processes for 100,000 transactions, 256 in flight.
     pub cpu_seconds_per_100k_256: Option<f64>,
-    /// Median latency with ten members, relative to two members, 16 in flight, median of all turns. Target: 2.5.
+    /// Median latency with ten members, relative to two members, 16 in flight, median of all turns.
     pub ratio_latency_10_members: Option<f64>,
-    /// Throughput with TLS, relative to plain text, 256 in flight, median of all turns. Target: 0.9.
+    /// Throughput with TLS, relative to plain text, 256 in flight, median of all turns.
     pub ratio_tls_throughput_256: Option<f64>,
-    /// Median latency of a single transaction with TLS, relative to plain text, median of all turns. Target: 1.15.
+    /// Median latency of a single transaction with TLS, relative to plain text, median of all turns.
     pub ratio_tls_latency_1: Option<f64>,
     /// The distribution of both TLS ratios over the turns.
     pub spread: Option<TlsCost>,
-    /// 99th percentile of latency, relative to the median, 64 in flight. Target: 5.
+    /// 99th percentile of latency, relative to the median, 64 in flight.
     pub p99_over_p50_64: Option<f64>,
     /// Transactions a second, 256 in flight.
     pub transfers_per_second_256: Option<f64>,
     /// Plain payments a second, 256 in flight.
     pub baseline_per_second_256: Option<f64>,
-    /// The highest transaction latency around a leader kill, minus the election time. Target: 1000.
+    /// The highest transaction latency around a leader kill, minus the election time.
     pub longest_beyond_election_ms: Option<f64>,
     /// The hardware floor, medians of all turns.
     pub floor_us: Floor,

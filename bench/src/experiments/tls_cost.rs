@@ -10,9 +10,9 @@ use crate::{ClusterSettings, Pace, Ratio, Size, Turns};
 /// Transactions with TLS, relative to those in plain text.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 pub struct TlsCost {
-    /// Transactions a second, 256 in flight. Target: 0.9.
+    /// Transactions a second, 256 in flight.
     pub ratio_tls_throughput_256: Ratio,
-    /// Median latency of a single transaction. Target: 1.15.
+    /// Median latency of a single transaction.
     pub ratio_tls_latency_1: Ratio,
 }
 

@@ -154,51 +154,40 @@ fn write_kills(f: &mut fmt::Formatter<'_>, kills: &LeaderKills) -> fmt::Result {
 }
 
 fn write_summary(f: &mut fmt::Formatter<'_>, summary: &Summary) -> fmt::Result {
-    let mut line = |name: &str, value: Option<f64>, target: &str| match value {
-        Some(value) => writeln!(f, "  {name:64} {value:9.3}   {target}"),
+    let mut line = |name: &str, value: Option<f64>| match value {
+        Some(value) => writeln!(f, "  {name:64} {value:9.3}"),
         None => Ok(()),
     };
-    line("one forced write, in us", Some(summary.floor_us.fdatasync), "")?;
-    line("one empty call, in us", Some(summary.floor_us.echo), "")?;
-    line("CPU steal, share of the demanded time", summary.stolen_share, "")?;
+    line("one forced write, in us", Some(summary.floor_us.fdatasync))?;
+    line("one empty call, in us", Some(summary.floor_us.echo))?;
+    line("CPU steal, share of the demanded time", summary.stolen_share)?;
     line(
         "256 in flight: transactions over plain payments a second",
         summary.ratio_throughput_256,
-        "at least 0.6",
     )?;
     line(
         "1 in flight: median over two forced writes and three calls",
         summary.ratio_latency_1,
-        "at most 2",
     )?;
     line(
         "256 in flight: forced writes for each transaction",
         summary.fsyncs_per_commit_256,
-        "at most 0.5",
     )?;
     line(
         "16 in flight: median of 10 members over that of 2",
         summary.ratio_latency_10_members,
-        "at most 2.5",
     )?;
     line(
         "256 in flight: transactions a second with TLS over plain text",
         summary.ratio_tls_throughput_256,
-        "at least 0.9",
     )?;
     line(
         "1 in flight: median with TLS over plain text",
         summary.ratio_tls_latency_1,
-        "at most 1.15",
     )?;
-    line(
-        "64 in flight: p99 over the median",
-        summary.p99_over_p50_64,
-        "at most 5",
-    )?;
+    line("64 in flight: p99 over the median", summary.p99_over_p50_64)?;
     line(
         "leader kill: longest transaction beyond the election, in ms",
         summary.longest_beyond_election_ms,
-        "at most 1000",
     )
 }
