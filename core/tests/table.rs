@@ -512,6 +512,21 @@ fn a_plaintext_caller_finds_its_binding_among_those_of_all_clients() {
 }
 
 #[test]
+fn clients_and_keys_with_similar_names_share_no_binding() {
+    let mut table = applied(&DecisionTable::new(), &[at_level(Level::OWNERSHIP)]);
+    let clients = ["shop", "shop1", "shop2", "shop10", "shop-admin"];
+    for _ in 0..2 {
+        let pairs = clients
+            .iter()
+            .flat_map(|client| ["1", "11", "01"].map(|key| (client, key)));
+        for ((client, key), number) in pairs.zip(1..) {
+            let bound = try_bind(&mut table, &bind_as(client, key, number, 0));
+            assert_eq!(bound, owned(client, number, 0), "{client} {key}");
+        }
+    }
+}
+
+#[test]
 fn ownership_is_ignored_below_its_level() {
     let revoked_by = |by: Option<&str>| Command::Revoke {
         serial: "07".parse().unwrap(),

@@ -291,6 +291,39 @@ mod tests {
     }
 
     #[test]
+    fn a_name_gives_no_right_to_a_similar_one() {
+        let names = [
+            "bank",
+            "bank-admin",
+            "my-bank",
+            "bank1",
+            "bank2",
+            "bank10",
+            "bank-1",
+        ];
+        for own in names {
+            let client = role(&format!("client/billing/may-use/{own}"));
+            let participant = role(&format!("participant/{own}"));
+            for other in names {
+                let named = [name(other)];
+                let granted = [
+                    Call::Submit.check_participants(&client, &named).is_ok(),
+                    Call::Register.check_participants(&participant, &named).is_ok(),
+                    Server::Participant(name(other)).check(&participant).is_ok(),
+                ];
+                assert_eq!(granted, [own == other; 3], "{own} {other}");
+            }
+        }
+        for (own, other) in [(1, 11), (11, 1), (12, 13)] {
+            assert!(
+                Call::AddNode
+                    .check_node(&role(&format!("node/{own}")), other)
+                    .is_err()
+            );
+        }
+    }
+
+    #[test]
     fn a_refusal_names_the_missing_role_and_the_remedy() {
         let (bank, billing) = (role("participant/bank-north"), role("client/billing/may-use/a"));
         let south = [name("bank-south")];

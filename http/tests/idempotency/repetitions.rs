@@ -199,6 +199,24 @@ fn request(user: &str, path: &str, key: &str, content: impl Into<Body>) -> Reque
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn callers_and_keys_with_similar_names_share_no_response() {
+    for shop in Shop::both("similar_callers").await {
+        let process = shop.start(long_timeouts());
+        let mut derived_keys = Vec::new();
+        for caller in ["ann", "ann1", "ann2", "ann-admin"] {
+            for key in ["\"1\"", "\"11\""] {
+                let answer = send(&process, request(caller, "/orders/1/succeed", key, "")).await;
+                assert_eq!(answer.status, 201);
+                let derived = answer.content[..64].to_vec();
+                assert!(!derived_keys.contains(&derived), "{caller} {key}");
+                derived_keys.push(derived);
+            }
+        }
+        assert_eq!(shop.orders().await, [8, 1]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_key_stands_for_one_request_of_one_caller() {
     let path = "/orders/1/succeed";
     for shop in Shop::both("callers").await {

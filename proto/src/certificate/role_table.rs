@@ -226,6 +226,25 @@ mod tests {
     }
 
     #[test]
+    fn a_similar_subject_uri_or_cluster_gives_no_role() {
+        let entries = [
+            ("CN=bank1", "client/bank"),
+            ("spiffe://corp/bank1", "client/bank"),
+        ];
+        let table = RoleTable::of_names(ClusterId::new("bank1").unwrap(), entries).unwrap();
+        for name in ["bank1", "bank", "bank2", "bank10", "bank1-admin", "my-bank1"] {
+            let other = [(DnType::CommonName, "other")];
+            let certificates = [
+                certificate(&[(DnType::CommonName, name)], &[]),
+                certificate(&other, &[&format!("spiffe://corp/{name}")]),
+                certificate(&other, &[&format!("spiffe://{name}/node/1")]),
+            ];
+            let has_role = certificates.map(|certificate| table.principal(&certificate).is_ok());
+            assert_eq!(has_role, [name == "bank1"; 3], "{name}");
+        }
+    }
+
+    #[test]
     fn an_entry_gives_a_role_to_exactly_one_name() {
         let billing = [
             (DnType::OrganizationName, "Shop, Inc"),

@@ -19,6 +19,7 @@ mod saga_faults;
 mod sagas;
 mod secrets;
 mod session;
+mod similar_names;
 mod stalls;
 mod standbys;
 mod stray_commits;

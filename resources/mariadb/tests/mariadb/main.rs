@@ -29,6 +29,7 @@ mod reserving_processes;
 mod settings;
 #[path = "../../../postgres/tests/postgres/silent_proxy.rs"]
 mod silent_proxy;
+mod similar_names;
 mod stray_commits;
 mod support;
 mod sweeps;

@@ -54,6 +54,7 @@ mod records;
 mod reserving_processes;
 mod settings;
 mod silent_servers;
+mod similar_names;
 mod sweeps;
 mod why;
 
