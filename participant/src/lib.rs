@@ -126,6 +126,7 @@ mod journal;
 mod lifecycle;
 mod metrics;
 mod observer;
+mod operation;
 mod options;
 mod participant;
 mod peers;
@@ -139,6 +140,7 @@ mod storage;
 
 pub use bytes::Bytes;
 pub use error::{JoinError, ServeError, StartError, StopReason};
+pub use operation::{OperationError, parse_operation, refusal_reason};
 pub use options::{ParticipantOptions, Parts, StartOptions};
 pub use participant::Participant;
 pub use resource_error::ResourceError;

@@ -165,11 +165,15 @@ async fn place(
     key: &IdempotencyKey,
     order: Option<&Value>,
 ) -> Result<(TransactionId, Decision), BoxError> {
-    let operation = Operation::new(json!(order).to_string());
-    let mut branches: Vec<(ParticipantId, Operation)> = vec![("orders".parse()?, operation.clone())];
-    if order.is_some() {
-        branches.push(("payments".parse()?, operation.clone()));
-        branches.push(("stock".parse()?, operation));
+    let operation = |json: Value| Operation::new(json.to_string());
+    let mut branches: Vec<(ParticipantId, Operation)> = vec![("orders".parse()?, operation(json!(order)))];
+    if let Some(order) = order {
+        // Each service gets only its own fields, because it refuses those that it does not know.
+        let payment = json!({ "customer": order["customer"], "cents": order["cents"] });
+        let goods =
+            json!({ "customer": order["customer"], "item": order["item"], "quantity": order["quantity"] });
+        branches.push(("payments".parse()?, operation(payment)));
+        branches.push(("stock".parse()?, operation(goods)));
     }
     let (begun, deadline) = (client.new_transaction(), Instant::now() + TIMEOUT);
     let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);

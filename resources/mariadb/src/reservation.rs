@@ -20,6 +20,7 @@ use unanimo_core::{HoldId, Vote, holds_of};
 use unanimo_participant::shared_journal::SharedJournal;
 use unanimo_participant::{
     BindingTable, Bytes, Durable, Preparation, ResourceError, ResourceManager, Settlement, TransactionId,
+    parse_operation, refusal_reason,
 };
 
 use crate::bindings::Bindings;
@@ -48,17 +49,17 @@ pub trait Reservation: Send + Sync + 'static {
     /// An operation of a transaction, as initiators send it.
     ///
     /// The operation is stored, and another version of the service may confirm or cancel it. So deploy a change to all processes before
-    /// initiators use it, and give new fields a default. With `#[serde(deny_unknown_fields)]`, a version that lacks a field refuses the
-    /// operation instead of cancelling a part of it.
+    /// initiators use it, and give new fields a default. A version that lacks a field refuses the operation as busy, and leaves a stored
+    /// one to a version that has the field.
     type Operation: DeserializeOwned + Send + Sync;
 
-    /// Parses an operation. The default parses JSON. For any other format set `Operation` to `Vec<u8>`, and return the bytes.
+    /// Parses an operation. The default is [`parse_operation`], for JSON. For any other format set `Operation` to `Vec<u8>`, and return the bytes.
     ///
     /// # Errors
     ///
     /// An error is a No. For an operation that is already reserved, its decision or expiry is retried until a process can parse it.
     fn read(operation: &[u8]) -> Result<Self::Operation, BoxError> {
-        Ok(serde_json::from_slice(operation)?)
+        Ok(parse_operation(operation)?)
     }
 
     /// Checks the operation, and reserves its resources, so that no other transaction can use them. All steps that can fail belong here.
@@ -169,7 +170,7 @@ impl<R: Reservation> Reservations<R> {
         let database = &self.database;
         let shares_journal = database.names().shares_journal;
         // With a shared journal a malformed operation also locks the branch, because a later version of the service may have promised it.
-        let request = match Self::read(&bytes).map_err(|error| format!("malformed operation: {error}")) {
+        let request = match Self::read(&bytes).map_err(|error| refusal_reason(&*error)) {
             Err(reason) if !shares_journal => return Ok(Preparation::No { reason }),
             request => request,
         };

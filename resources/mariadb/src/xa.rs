@@ -10,7 +10,7 @@ use unanimo_core::Vote;
 use unanimo_participant::database::{Handlers, is_ticket};
 use unanimo_participant::{
     BindingTable, Bytes, Durable, Enlistment, JoinError, Preparation, ResourceError, ResourceManager,
-    TransactionId,
+    TransactionId, parse_operation, refusal_reason,
 };
 
 use crate::bindings::Bindings;
@@ -58,9 +58,9 @@ impl Xa {
         R: Future<Output = Result<Vote, BoxError>> + Send + 'static,
     {
         self.with(Arc::new(move |sql, operation| {
-            match serde_json::from_slice(&operation) {
+            match parse_operation(&operation) {
                 Ok(operation) => run(sql, operation).boxed(),
-                Err(error) => ready(Ok(Vote::no(format!("malformed operation: {error}")))).boxed(),
+                Err(error) => ready(Ok(Vote::no(refusal_reason(&error)))).boxed(),
             }
         }))
     }

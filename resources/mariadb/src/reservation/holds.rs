@@ -10,7 +10,7 @@ use std::time::Duration;
 use mysql_async::prelude::Queryable as _;
 use unanimo_core::{Hold, HoldId, Vote};
 use unanimo_participant::database::{HoldExpiry, HoldSearch};
-use unanimo_participant::{Bytes, ResourceError, TransactionId};
+use unanimo_participant::{Bytes, ResourceError, TransactionId, refusal_reason};
 
 use super::cancelled_call::kill_if_cancelled;
 use super::decision::{End, unreadable};
@@ -75,7 +75,7 @@ impl<R: Reservation> Holds<R> {
         let bytes = operation.into();
         let operation = match R::read(&bytes) {
             Ok(operation) => operation,
-            Err(error) => return Ok(Vote::no(format!("malformed operation: {error}"))),
+            Err(error) => return Ok(Vote::no(refusal_reason(&*error))),
         };
         let vote = self.reserve(hold, &bytes, &operation, time).await?;
         let Vote::No { reason } = &vote else {

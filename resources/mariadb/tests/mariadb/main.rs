@@ -36,4 +36,5 @@ mod sweeps;
 mod temporary_tables;
 mod tls;
 mod traps;
+mod unknown_fields;
 mod xa;

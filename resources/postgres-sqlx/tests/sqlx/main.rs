@@ -44,5 +44,7 @@ mod stray_commits;
 mod support;
 #[path = "../../../postgres/tests/postgres/tls.rs"]
 mod tls;
+#[path = "../../../postgres/tests/postgres/unknown_fields.rs"]
+mod unknown_fields;
 #[path = "../../../postgres/tests/postgres/unused_records.rs"]
 mod unused_records;

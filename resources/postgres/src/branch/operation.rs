@@ -6,7 +6,7 @@ use futures::FutureExt as _;
 use futures::future::{BoxFuture, ready};
 use serde::de::DeserializeOwned;
 use unanimo_core::Vote;
-use unanimo_participant::Bytes;
+use unanimo_participant::{Bytes, parse_operation, refusal_reason};
 
 use crate::connections::driver::BoxError;
 
@@ -81,9 +81,9 @@ where
     O: DeserializeOwned,
     F: for<'a> Queries<'a, C, (O,), Read = Vote> + Clone + Sync + 'static,
 {
-    Arc::new(move |sql, operation| match serde_json::from_slice(&operation) {
+    Arc::new(move |sql, operation| match parse_operation(&operation) {
         Ok(operation) => run.clone().run(sql, (operation,)).boxed(),
-        Err(error) => ready(Ok(Vote::no(format!("malformed operation: {error}")))).boxed(),
+        Err(error) => ready(Ok(Vote::no(refusal_reason(&error)))).boxed(),
     })
 }
 

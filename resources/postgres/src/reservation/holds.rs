@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::time::timeout;
 use unanimo_core::{BUSY, Hold, HoldId, IdError, Vote};
 use unanimo_participant::database::{HoldExpiry, HoldSearch};
-use unanimo_participant::{Bytes, ResourceError, TransactionId};
+use unanimo_participant::{Bytes, ResourceError, TransactionId, refusal_reason};
 
 use super::decision::{
     End, commit, commit_after_service, run, run_before_service, run_with_echo, unreadable,
@@ -60,7 +60,7 @@ impl<R: Reservation<D::Connection>, D: Driver> Holds<R, D> {
         let bytes = operation.into();
         let operation = match R::read(&bytes) {
             Ok(operation) => operation,
-            Err(error) => return Ok(Vote::no(format!("malformed operation: {error}"))),
+            Err(error) => return Ok(Vote::no(refusal_reason(&*error))),
         };
         let vote = self.reserve(hold, &bytes, &operation, time).await?;
         if let Vote::No { reason } = &vote

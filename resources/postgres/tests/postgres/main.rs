@@ -19,6 +19,7 @@ mod logins;
 mod pooler;
 mod reservations;
 mod tls;
+mod unknown_fields;
 mod unused_records;
 
 // These modules run only with `tokio-postgres`, except that `cancelled_waits` also runs with sqlx 0.9.
@@ -45,6 +46,7 @@ mod logged_faults;
 mod lost_answers;
 mod lost_cluster;
 mod migrations;
+mod mixed_versions;
 mod overload;
 mod pipelined_statements;
 mod pooled_processes;

@@ -1,0 +1,108 @@
+//! Operations with a field that only a later version of the service knows.
+
+use serde::Deserialize;
+use serde_json::Value;
+use unanimo_mariadb::{BoxError, MariaDb, Reservation, Sql, Vote};
+use unanimo_participant::{Bytes, ResourceError, ResourceManager as _};
+
+use crate::holds::{HOUR, id, order};
+use crate::support::{
+    Script, Scripts, World, abort, commit, connect_with_retry, no, take_lamp, transaction, yes,
+};
+
+fn with_fee(operation: &[u8]) -> Bytes {
+    let mut operation: Value = serde_json::from_slice(operation).unwrap();
+    operation["fee"] = 3.into();
+    operation.to_string().into()
+}
+
+#[derive(Deserialize)]
+struct ScriptWithFee {
+    #[serde(flatten)]
+    script: Script,
+    #[serde(rename = "fee")]
+    _fee: u64,
+}
+
+/// The later version of the service.
+struct ScriptsWithFees;
+
+impl Reservation for ScriptsWithFees {
+    type Operation = ScriptWithFee;
+
+    async fn reserve(&self, sql: &mut Sql, operation: &ScriptWithFee) -> Result<Vote, BoxError> {
+        Scripts.reserve(sql, &operation.script).await
+    }
+
+    async fn confirm(&self, sql: &mut Sql, operation: &ScriptWithFee) -> Result<(), BoxError> {
+        Scripts.confirm(sql, &operation.script).await
+    }
+
+    async fn cancel(&self, sql: &mut Sql, operation: &ScriptWithFee) -> Result<(), BoxError> {
+        Scripts.cancel(sql, &operation.script).await
+    }
+}
+
+#[tokio::test]
+async fn an_operation_with_an_unknown_field_is_refused_as_busy() {
+    let world = World::new("unknown_field").await;
+    let prepared = no(&world.xa().await, 1, with_fee(&take_lamp())).await;
+    let manager = world.reserving().await;
+    let reserved = no(&manager, 2, with_fee(&take_lamp())).await;
+    let holds = manager.holds().await.unwrap();
+    let held = holds.hold(&id("cart"), with_fee(&take_lamp()), HOUR).await;
+    let Vote::No { reason: held } = held.unwrap() else {
+        panic!("the hold is taken");
+    };
+    for reason in [prepared, reserved, held] {
+        assert!(
+            reason.starts_with("busy:") && reason.contains("\"fee\""),
+            "{reason}"
+        );
+    }
+    assert_eq!(world.lamps().await, (20, 0));
+}
+
+#[tokio::test]
+async fn a_promise_with_an_unknown_field_waits_for_a_version_that_knows_it() {
+    let world = World::new("promised_field").await;
+    let start_later_version = async || {
+        let server = connect_with_retry(|| MariaDb::connect_with(world.options())).await;
+        let manager = server.reservation(ScriptsWithFees);
+        manager.prepared().await.unwrap();
+        manager
+    };
+    let later = start_later_version().await;
+    let holds = later.holds().await.unwrap();
+    for hold in ["ordered", "open"] {
+        let held = holds.hold(&id(hold), with_fee(&take_lamp()), HOUR).await;
+        assert_eq!(held.unwrap(), Vote::Yes);
+    }
+    let redo = yes(&later, 1, with_fee(&take_lamp())).await;
+    yes(&later, 2, with_fee(&take_lamp())).await;
+    yes(&later, 3, order(&id("ordered"))).await;
+
+    let earlier = world.reserving().await;
+    let holds = earlier.holds().await.unwrap();
+    for error in [
+        earlier.commit(transaction(1), redo.clone()).await.unwrap_err(),
+        earlier
+            .abort(transaction(2), Some(redo.clone()))
+            .await
+            .unwrap_err(),
+        earlier.commit(transaction(3), redo.clone()).await.unwrap_err(),
+        holds.release(&id("open")).await.unwrap_err(),
+    ] {
+        let is_retried = matches!(error, ResourceError::Unavailable { .. });
+        assert!(is_retried && error.to_string().contains("\"fee\""), "{error:?}");
+    }
+    assert_eq!(world.lamps().await, (16, 0));
+
+    let later = start_later_version().await;
+    let holds = later.holds().await.unwrap();
+    commit(&later, 1, redo.clone()).await;
+    abort(&later, 2, Some(redo.clone())).await;
+    commit(&later, 3, redo).await;
+    assert!(holds.release(&id("open")).await.unwrap());
+    assert_eq!(world.lamps().await, (18, 2));
+}
