@@ -39,6 +39,7 @@ pub use processes::Processes;
 pub use servers::kafka::KafkaServer;
 pub use servers::mariadb::{Flavor, MariaDbServer};
 pub use servers::nats::NatsServer;
+pub use servers::pgbouncer::PgBouncerServer;
 pub use servers::postgres::PostgresServer;
 pub use servers::prometheus::PrometheusServer;
 pub use servers::rabbitmq::RabbitMqServer;

@@ -3,6 +3,7 @@
 pub(crate) mod kafka;
 pub(crate) mod mariadb;
 pub(crate) mod nats;
+pub(crate) mod pgbouncer;
 pub(crate) mod postgres;
 pub(crate) mod prometheus;
 pub(crate) mod python;

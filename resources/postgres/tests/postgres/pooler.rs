@@ -1,13 +1,9 @@
 //! PgBouncer between a service and its database.
 
-use std::fs;
-use std::process::{Child, Stdio};
-
 use futures::future::join_all;
-use local_processes::PortBlock;
+use local_processes::{PgBouncerServer, PortBlock};
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
-use tokio_postgres::NoTls;
 use unanimo_participant::{Preparation, ResourceManager as _};
 use unanimo_postgres::HoldId;
 
@@ -15,9 +11,6 @@ use crate::driver::Postgres;
 use crate::support::{
     Plan, Plans, SERVER, Script, TIMEOUT, World, commit, connect, take_seat, transaction, vote, yes,
 };
-
-/// Runs PgBouncer, and kills it when this process ends for any reason. After `SIGTERM`, version 1.23 or later would wait for its clients.
-const GUARD: &str = r#"PATH=$PATH:/usr/sbin; pgbouncer -q "$1" & read -r _; kill -s KILL "$!"; wait"#;
 
 /// The setting that puts the test's schema on the `search_path`. PgBouncer refuses the startup option that the other tests use.
 #[derive(Clone, Copy)]
@@ -28,7 +21,8 @@ enum PathSource {
 
 /// PgBouncer in front of the common server. Dropping the value ends PgBouncer.
 pub(crate) struct Pooler {
-    guard: Child,
+    server: PgBouncerServer,
+    /// For other hosts of a connection string.
     ports: PortBlock,
 }
 
@@ -48,48 +42,19 @@ impl Pooler {
         };
         let user = format!("create role {name} superuser login; alter role {name} set search_path = {path}");
         world.client.batch_execute(&user).await.unwrap();
-        let ports = PortBlock::claim().unwrap();
-        let guard = {
+        let (folder, port) = {
             let server = SERVER.lock().unwrap();
-            let file = |end: &str| server.folder().join(format!("{name}.{end}"));
-            fs::write(file("users"), format!("\"{name}\" \"\"\n")).unwrap();
-            let config = format!(
-                "[databases]\n* = host=127.0.0.1 port={}{connect_query}\n[pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = {}\n\
-                 unix_socket_dir =\nauth_type = trust\nauth_file = {}\nlogfile = {}\npool_mode = {mode}\n\
-                 default_pool_size = 30\nignore_startup_parameters = {ignored}\n\
-                 # Each transaction gets another session than the one before.\nserver_round_robin = 1\n",
-                server.port(),
-                ports.port(0),
-                file("users").display(),
-                file("log").display(),
-            );
-            fs::write(file("ini"), config).unwrap();
-            let mut guard = server.command("/bin/sh");
-            guard.args(["-c", GUARD, "guard"]).arg(file("ini"));
-            // The kernel closes the pipe when this process ends.
-            guard.stdin(Stdio::piped()).spawn().unwrap()
+            (server.folder().join(name), server.port())
         };
+        let target = format!("port={port} user={name}{connect_query}");
+        let settings = [("pool_mode", mode), ("ignore_startup_parameters", ignored)];
+        let server = PgBouncerServer::start(&folder, &target, &settings).unwrap();
         world.url = format!(
             "postgres://{name}@{}/postgres?connect_timeout=60",
-            ports.address(0)
+            server.address()
         );
-        let deadline = tokio::time::Instant::now() + TIMEOUT;
-        while let Err(error) = tokio_postgres::connect(&world.url, NoTls).await {
-            assert!(
-                tokio::time::Instant::now() < deadline,
-                "cannot connect to PgBouncer ({error}); Debian's package is pgbouncer"
-            );
-            tokio::time::sleep(std::time::Duration::from_millis(5)).await;
-        }
-        let pooler = Self { guard, ports };
-        (pooler, world)
-    }
-}
-
-impl Drop for Pooler {
-    fn drop(&mut self) {
-        drop(self.guard.stdin.take());
-        self.guard.wait().unwrap();
+        let ports = PortBlock::claim().unwrap();
+        (Self { server, ports }, world)
     }
 }
 
@@ -198,7 +163,7 @@ fn url_with_first_host(host: &str, user: &str) -> String {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_pooler_is_skipped_if_the_connection_string_also_names_a_server() {
     let (pooler, mut world) = Pooler::start("pooled_beside", "statement").await;
-    world.url = url_with_first_host(&pooler.ports.address(0), "pooled_beside");
+    world.url = url_with_first_host(&pooler.server.address(), "pooled_beside");
     let postgres = world.start().await;
     let redo = yes(&postgres, 1, take_seat(1)).await;
     commit(&postgres, 1, redo).await;
@@ -209,7 +174,7 @@ async fn a_pooler_is_skipped_if_the_connection_string_also_names_a_server() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_last_of_two_poolers_may_be_down() {
     let (pooler, mut world) = Pooler::start("pooled_twice", "transaction").await;
-    let [first, last] = [0, 1].map(|index| pooler.ports.address(index));
+    let [first, last] = [pooler.server.address(), pooler.ports.address(0)];
     world.url = format!("postgres://pooled_twice@{first},{last}/postgres?connect_timeout=60");
     let postgres = world.start().await;
     let redo = yes(&postgres, 1, take_seat(1)).await;
@@ -223,7 +188,7 @@ async fn a_pooler_that_replaces_a_server_is_refused() {
     let (pooler, mut world) =
         Pooler::start_with("pooled_later", "transaction", ignored, PathSource::Role).await;
     // Nothing listens on the first host yet.
-    let [address, first] = [0, 1].map(|index| pooler.ports.address(index));
+    let [address, first] = [pooler.server.address(), pooler.ports.address(0)];
     world.url = url_with_first_host(&first, "pooled_later");
     let postgres = world.start().await;
     // The open branch occupies the connection that was opened at the start.

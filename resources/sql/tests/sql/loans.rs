@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use local_processes::PgBouncerServer;
 use mysql_async::prelude::Queryable as _;
 use unanimo_sql::loan::{Isolation, Lender};
 use unanimo_sql::redact::redacted_chain;
@@ -9,8 +10,8 @@ use unanimo_sql::{
     BoxError, Connection, Database, Dialect, MariaDbConnector, PostgresConnector, Row, Sql, Value,
 };
 
-use crate::mistakes::{MOVES, SECRET, endings, refused_rows, serve_tenant, set_up};
-use crate::servers::{TIMEOUT, connect_with_retry, url};
+use crate::mistakes::{EFFECT, Ending, MOVES, SECRET, endings, refused_rows, serve_tenant, set_up};
+use crate::servers::{TIMEOUT, connect_with_retry, folder, url};
 
 /// Creates a database with the tables of the mistakes, and returns its connection string.
 async fn create(dialect: Dialect, name: &'static str) -> String {
@@ -45,6 +46,10 @@ fn mariadb(url: &str) -> MariaDbConnector {
 
 /// Runs every mistake on one connection of this database. Returns the session that the borrowers have found.
 async fn assert_safe(database: impl Database, name: &str) -> String {
+    assert_safe_from(database, name, |_| true).await
+}
+
+async fn assert_safe_from(database: impl Database, name: &str, is_prevented: fn(&Ending) -> bool) -> String {
     let database = Arc::new(database);
     let mut other = database.connect().await.unwrap();
     let dialect = other.dialect();
@@ -53,7 +58,7 @@ async fn assert_safe(database: impl Database, name: &str) -> String {
     let begin = async || lender.begin(Isolation::Default).await.unwrap();
 
     let mut expected = 0;
-    for ending in endings(dialect) {
+    for ending in endings(dialect).into_iter().filter(is_prevented) {
         let mut loan = begin().await;
         ending.run(loan.lend()).await;
         assert!(loan.commit().await.is_err(), "{:?}", ending.statements);
@@ -98,6 +103,32 @@ async fn assert_safe(database: impl Database, name: &str) -> String {
 async fn on_tokio_postgres() {
     let url = create(Dialect::Postgres, "tokio_postgres").await;
     assert_safe(postgres(&url).await, "tokio_postgres").await;
+}
+
+/// A pooler's session is shared, so it must not be left read-only, and changes after a stray end are not prevented.
+#[tokio::test]
+async fn behind_a_pooler() {
+    let url = create(Dialect::Postgres, "pooled").await;
+    let port = url.parse::<tokio_postgres::Config>().unwrap().get_ports()[0];
+    let settings = [("pool_mode", "transaction"), ("default_pool_size", "1")];
+    let pooler = PgBouncerServer::start(
+        &folder("pooler"),
+        &format!("port={port} user=postgres"),
+        &settings,
+    )
+    .unwrap();
+    let url = format!("postgres://postgres@{}/pooled", pooler.address());
+    let is_prevented = |ending: &Ending| ["commit", "select 1 / 0"].contains(&ending.statements[0]);
+    assert_safe_from(postgres(&url).await, "pooled", is_prevented).await;
+    let other_client = postgres(&url).await.connect().await.unwrap();
+    other_client.batch_execute(EFFECT).await.unwrap();
+    assert!(
+        !sqlx::PgPool::connect_lazy(&url)
+            .unwrap()
+            .owns_sessions()
+            .await
+            .unwrap()
+    );
 }
 
 #[tokio::test]
