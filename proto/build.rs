@@ -25,6 +25,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     keep_lists_encoded(&mut descriptors);
     prost_build::Config::new()
         .bytes(["."])
+        .btree_map([".unanimo.v1.CommitTransactionRequest.receipts"])
         .service_generator(Box::new(CompatibleServices))
         .compile_fds(descriptors)?;
     Ok(())

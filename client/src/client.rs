@@ -8,17 +8,18 @@ use tonic::{Request, Status};
 use unanimo_core::access::SerialNumber;
 use unanimo_core::mutants::{self, Mutant};
 use unanimo_core::registration::RegistrationReply;
-use unanimo_core::table::ClusterIdentity;
+use unanimo_core::table::{ClusterIdentity, Level};
 use unanimo_core::{
     AbortReason, Address, CallEnd, ClusterId, Decision, EarlierCall, IdempotencyKey, Members, Operation,
-    ParticipantId, Position, TransactionId,
+    ParticipantId, Position, Receipts, TransactionId,
 };
 use unanimo_proto::identity::{Caller, IdentityHeader};
 use unanimo_proto::transport::{Connector, Credentials, PlainText, TcpConnector, TlsConnector, check_size};
 use unanimo_proto::v1;
 use unanimo_proto::{
     ErrorReason, Inquiry, InquiryAnswer, Outcome, RegisterMessage, RegistrationReceipt,
-    SingleAddressRegistration, add_version, members_to_wire, transaction_from_wire, whole_milliseconds,
+    SingleAddressRegistration, add_version, members_to_wire, receipts_to_wire, transaction_from_wire,
+    whole_milliseconds,
 };
 use unanimo_trace::{Span, SpanKind};
 
@@ -244,23 +245,28 @@ impl Client {
         answered.map_err(|failure| failure.into_submit_error(transaction, earlier))
     }
 
-    /// A new id from a coordinator, for an interactive transaction.
-    pub(crate) async fn id_from_cluster(&self, timeout: Duration) -> Result<TransactionId, CallError> {
+    /// A new id from a coordinator, for an interactive transaction, and the cluster's level.
+    pub(crate) async fn id_from_cluster(
+        &self,
+        timeout: Duration,
+    ) -> Result<(TransactionId, Level), CallError> {
         let request = v1::BeginRequest {
             cluster: self.options.cluster.as_str().into(),
         };
         let call = async |mut node: NodeClient, request| {
             let reply: v1::BeginReply = node.begin(request).await?.into_inner();
             check_cluster(self.cluster(), &reply.cluster)?;
-            transaction_from_wire(&reply.transaction).map_err(malformed)
+            let transaction = transaction_from_wire(&reply.transaction).map_err(malformed)?;
+            Ok((transaction, Level(reply.level)))
         };
         Ok(self.attempts.retry_unary(timeout, request, call).await?)
     }
 
-    /// Commits an interactive transaction whose participants have joined. Usually called through
-    /// [`InteractiveTransaction::commit`](crate::InteractiveTransaction::commit), which knows the participants. Call it directly to
-    /// retry after [`CommitError::Unknown`], even from another process. A retry must name the same participants, because they identify the
-    /// request (R12).
+    /// Gets the outcome of an interactive transaction after [`CommitError::Unknown`], even from another process. It must name the same
+    /// participants, because they identify the request (R12).
+    ///
+    /// Only [`InteractiveTransaction::commit`](crate::InteractiveTransaction::commit) knows which calls each participant must hold. So this
+    /// call completes a commit that has reached all participants, and aborts any other.
     ///
     /// # Errors
     ///
@@ -271,8 +277,14 @@ impl Client {
         participants: &Members,
         timeout: Duration,
     ) -> Result<Decision, CommitError> {
-        self.commit_after(EarlierCall::SameId, transaction, participants, timeout)
-            .await
+        self.commit_after(
+            EarlierCall::SameId,
+            transaction,
+            participants,
+            &Receipts::new(),
+            timeout,
+        )
+        .await
     }
 
     pub(crate) async fn commit_after(
@@ -280,9 +292,11 @@ impl Client {
         earlier: EarlierCall,
         transaction: TransactionId,
         participants: &Members,
+        receipts: &Receipts,
         timeout: Duration,
     ) -> Result<Decision, CommitError> {
         let request = v1::CommitTransactionRequest {
+            receipts: receipts_to_wire(receipts),
             cluster: self.options.cluster.as_str().into(),
             transaction: transaction.into(),
             participants: members_to_wire(participants),

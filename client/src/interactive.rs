@@ -11,13 +11,14 @@ use http::{HeaderMap, HeaderValue};
 use tokio::time::{Instant, sleep};
 use tonic::{Code, Status};
 use tower::{Layer, Service};
+use unanimo_core::table::Level;
 use unanimo_core::{
-    ClusterId, Decision, EarlierCall, Generation, Members, ParticipantId, Timestamp, TransactionId,
-    error_chain,
+    CallNumber, ClusterId, Decision, EarlierCall, Generation, Members, ParticipantId, Receipt, Receipts,
+    Timestamp, TransactionId, error_chain,
 };
 use unanimo_proto::transport::{Clock as _, SystemClock};
 use unanimo_proto::{
-    BRANCH_KEY, BadContext, BranchReport, BranchState, CONTEXT_KEY, Context, HOLD_KEY, never_sent,
+    BRANCH_KEY, BadContext, BranchReport, BranchState, CALL_KEY, CONTEXT_KEY, Context, HOLD_KEY, never_sent,
     refuse_call,
 };
 use unanimo_trace::{Span, TraceContext};
@@ -34,6 +35,9 @@ const ABORT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Services are called through [`channel`](Self::channel). Each call carries the transaction's context, and each reply names the
 /// participant that has joined, so [`commit`](Self::commit) knows the members. Their work is not visible to others before the
 /// commit.
+///
+/// Calls are numbered, and the commit tells each participant which of them it must hold. A call that a proxy repeats, or delivers late, has
+/// no further effect, though it may abort the transaction.
 ///
 /// Calls to one participant have to be sequential: it refuses an operation while another one of the same transaction is running.
 ///
@@ -55,6 +59,7 @@ struct SharedTransaction {
     /// The deadline by the local clock, for logs.
     deadline: Timestamp,
     ends: Instant,
+    level: Level,
     progress: Mutex<Progress>,
     warnings: Arc<Warnings>,
 }
@@ -63,8 +68,10 @@ struct SharedTransaction {
 #[derive(Default)]
 struct Progress {
     branches: BTreeMap<ParticipantId, Generation>,
+    receipts: Receipts,
     /// The hold that ends first. None if all holds last until the transaction's deadline.
     earliest_hold: Option<Hold>,
+    calls_begun: u32,
     calls_in_flight: usize,
     doom: Option<Doom>,
     /// Commit or abort has begun; further calls are refused.
@@ -87,23 +94,23 @@ impl Client {
     ///
     /// [`CallError`] if no coordinator returned an id within `timeout`.
     pub async fn begin(&self, timeout: Duration) -> Result<InteractiveTransaction, CallError> {
-        let transaction = self.id_from_cluster(timeout).await?;
-        let now = SystemClock.now();
+        let (transaction, level) = self.id_from_cluster(timeout).await?;
         Ok(InteractiveTransaction::new(
             self.clone(),
             transaction,
-            now,
+            level,
             timeout,
         ))
     }
 }
 
 impl InteractiveTransaction {
-    fn new(client: Client, transaction: TransactionId, now: Timestamp, timeout: Duration) -> Self {
+    fn new(client: Client, transaction: TransactionId, level: Level, timeout: Duration) -> Self {
         let shared = SharedTransaction {
             cluster: client.cluster().clone(),
             transaction,
-            deadline: now.after(timeout),
+            deadline: SystemClock.now().after(timeout),
+            level,
             ends: Instant::now() + timeout.min(MAX_TIMEOUT),
             progress: Mutex::default(),
             warnings: Arc::clone(client.warnings()),
@@ -164,7 +171,7 @@ impl InteractiveTransaction {
     /// same id before.
     pub async fn commit(mut self, timeout: Duration) -> Result<Decision, CommitError> {
         let transaction = self.transaction();
-        let participants = {
+        let (participants, receipts) = {
             let mut progress = self.shared.lock();
             progress.ended = true;
             progress.check_holds();
@@ -179,14 +186,17 @@ impl InteractiveTransaction {
             if progress.branches.is_empty() {
                 return Err(CommitError::NoBranches { transaction });
             }
-            progress.branches.keys().cloned().collect()
+            (
+                progress.branches.keys().cloned().collect(),
+                std::mem::take(&mut progress.receipts),
+            )
         };
         // An immediate abort would race with a commit that a coordinator has received. After the deadline no abort is needed.
         let remaining = self.shared.remaining().unwrap_or_default();
         self.abort_delay = (timeout < remaining).then_some(timeout);
         let committed = self
             .client
-            .commit_after(EarlierCall::Join, transaction, &participants, timeout)
+            .commit_after(EarlierCall::Join, transaction, &participants, &receipts, timeout)
             .await;
         self.abort_delay = matches!(committed, Err(CommitError::Refused { .. })).then_some(Duration::ZERO);
         committed
@@ -261,38 +271,42 @@ impl SharedTransaction {
     }
 
     /// Updates the state from the reply to a call.
-    fn note_reply<R>(&self, called: Instant, reply: &http::Response<R>) {
-        let headers = reply.headers();
-        let reported = self.report_of(headers);
+    fn note_reply<R>(&self, call: &CallNumber, called: Instant, reply: &http::Response<R>) {
+        let reports = self.reports_of(call, reply.headers());
         let mut progress = self.lock();
-        let doom = match reported {
-            Ok(report) => {
-                if let Some(time) = hold_of(headers) {
-                    self.warnings
-                        .log_hold_limit(self.transaction, &report.participant, time);
-                    progress.note_hold(&report.participant, called, time);
-                }
-                progress.note_report(report, error_status(reply))
-            }
-            Err(problem) => Some(Doom::Unreported { problem }),
+        let reports = match reports {
+            Ok(reports) => reports,
+            Err(problem) => return progress.doom(Some(Doom::Unreported { problem })),
         };
-        progress.doom(doom);
+        for report in reports {
+            if let Some(time) = hold_of(reply.headers()) {
+                self.warnings
+                    .log_hold_limit(self.transaction, &report.participant, time);
+                progress.note_hold(&report.participant, called, time);
+            }
+            let doom = progress.note_report(report, error_status(reply));
+            progress.doom(doom);
+        }
     }
 
-    fn report_of(&self, headers: &HeaderMap) -> Result<BranchReport, String> {
-        let mut values = headers.get_all(BRANCH_KEY).iter();
-        let (Some(value), None) = (values.next(), values.next()) else {
-            return Err(format!("{BRANCH_KEY} is missing or repeated"));
-        };
-        let text = value.to_str().map_err(|error| error.to_string())?;
-        let report = BranchReport::from_wire(text).map_err(|error| error.to_string())?;
-        if report.cluster != self.cluster || report.transaction != self.transaction {
-            return Err(format!(
-                "the report names transaction {} of cluster {}",
-                report.transaction, report.cluster
-            ));
+    fn reports_of(&self, call: &CallNumber, headers: &HeaderMap) -> Result<Vec<BranchReport>, String> {
+        let reports: Result<Vec<_>, _> = BranchReport::all_in(headers).collect();
+        let reports = reports.map_err(|error| error.to_string())?;
+        if reports.is_empty() {
+            return Err(format!("{BRANCH_KEY} is missing"));
         }
-        Ok(report)
+        for report in &reports {
+            if report.cluster != self.cluster || report.transaction != self.transaction {
+                return Err(format!(
+                    "the report names transaction {} of cluster {}",
+                    report.transaction, report.cluster
+                ));
+            }
+            if let Some(work) = report.work.as_ref().filter(|work| !work.call.is_within(call)) {
+                return Err(format!("the report names call {} instead of {call}", work.call));
+            }
+        }
+        Ok(reports)
     }
 
     fn lock(&self) -> MutexGuard<'_, Progress> {
@@ -332,6 +346,7 @@ impl Progress {
             participant,
             generation,
             state,
+            work,
             ..
         } = report;
         let known = self.branches.get(&participant);
@@ -342,6 +357,11 @@ impl Progress {
             BranchState::Joined | BranchState::Refused => {
                 self.branches.insert(participant.clone(), generation);
             }
+        }
+        if let Some(work) = work.filter(|work| work.operations > 0) {
+            let receipt = self.receipts.entry(participant.clone());
+            let receipt = receipt.or_insert_with(|| Receipt::new(generation));
+            receipt.calls.insert(work.call, work.operations);
         }
         if restarted {
             return Some(Doom::Restarted { participant });
@@ -424,12 +444,8 @@ where
     }
 
     fn call(&mut self, mut request: http::Request<B>) -> Self::Future {
-        let guard = match CallGuard::begin(&self.shared) {
-            Ok((guard, context)) => {
-                request.headers_mut().insert(CONTEXT_KEY, context);
-                continue_trace(request.headers_mut());
-                guard
-            }
+        let guard = match CallGuard::begin(&self.shared, request.headers_mut()) {
+            Ok(guard) => guard,
             Err(refused) => return ready(Ok(refuse_call(request.headers(), refused))).boxed(),
         };
         let answered = self.inner.call(request);
@@ -445,13 +461,14 @@ where
 /// Drop guard of a call in flight. If it is dropped without a reply, the outcome of the call is unknown.
 struct CallGuard {
     shared: Arc<SharedTransaction>,
+    number: CallNumber,
     called: Instant,
     answered: bool,
 }
 
 impl CallGuard {
-    /// Registers a call as in flight. After an error the call must not be sent.
-    fn begin(shared: &Arc<SharedTransaction>) -> Result<(Self, HeaderValue), Status> {
+    /// Registers a call as in flight, and adds the transaction's headers. After an error the call must not be sent.
+    fn begin(shared: &Arc<SharedTransaction>, headers: &mut HeaderMap) -> Result<Self, Status> {
         let context = shared.context()?;
         let mut progress = shared.lock();
         if progress.ended {
@@ -460,18 +477,25 @@ impl CallGuard {
             ));
         }
         progress.calls_in_flight += 1;
-        let guard = Self {
+        progress.calls_begun += 1;
+        headers.insert(CONTEXT_KEY, context);
+        // Below this level a leader may drop the receipts, and a participant that holds numbered calls would vote No.
+        if shared.level >= Level::RECEIPTS {
+            headers.insert(CALL_KEY, progress.calls_begun.into());
+        }
+        continue_trace(headers);
+        Ok(Self {
             shared: Arc::clone(shared),
+            number: CallNumber::new(progress.calls_begun),
             called: Instant::now(),
             answered: false,
-        };
-        Ok((guard, context))
+        })
     }
 
     fn end<R, E: std::error::Error + 'static>(mut self, answer: &Result<http::Response<R>, E>) {
         self.answered = true;
         match answer {
-            Ok(response) => self.shared.note_reply(self.called, response),
+            Ok(response) => self.shared.note_reply(&self.number, self.called, response),
             Err(error) if never_sent(error) => {}
             Err(error) => {
                 let last_error = error_chain(error);

@@ -142,6 +142,7 @@ impl Coordinator for ScriptedCoordinator {
         Ok(Response::new(v1::BeginReply {
             cluster: "test".to_owned(),
             transaction: format!("018bcfe5-687b-7fff-bfff-{number:012}"),
+            level: 0,
         }))
     }
 
@@ -706,6 +707,7 @@ async fn begin_joined(client: &Client) -> InteractiveTransaction {
         participant: "a".parse().unwrap(),
         generation: Generation(1),
         state: BranchState::Joined,
+        work: None,
     };
     let service = service_fn(|_: http::Request<()>| {
         let response = http::Response::builder().header(BRANCH_KEY, report.to_wire());

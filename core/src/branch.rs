@@ -251,7 +251,7 @@ fn prepare(transaction: TransactionId, phase: Phase, request: PrepareRequest, no
             other_request(phase)
         }
         Phase::Joining { done, .. } => join::prepare_unfinished(done),
-        Phase::Joined { work, .. } => join::prepare(transaction, work, request, now),
+        Phase::Joined { work, receipt, .. } => join::prepare(transaction, work, receipt, request, now),
         Phase::Preparing(first) if same(&first.request_hash) => {
             ignore(Phase::Preparing(first), IgnoreReason::AlreadyPreparing)
         }
@@ -317,9 +317,14 @@ fn handle_resolution(
     now: Timestamp,
 ) -> Transition {
     match (phase, resolution) {
-        (Phase::Joining { request, done }, resolution) => {
-            join::handle_resolution(transaction, request, done, resolution, now)
-        }
+        (
+            Phase::Joining {
+                request,
+                done,
+                receipt,
+            },
+            resolution,
+        ) => join::handle_resolution(transaction, *request, (done, receipt), resolution, now),
         (Phase::Interrupted { done, reason }, resolution) => {
             join::handle_interrupted_resolution(transaction, done, &reason, resolution)
         }

@@ -67,6 +67,7 @@ pub use values::id::{
 pub use values::key::{IdempotencyKey, KeyError};
 pub use values::members::Members;
 pub use values::operation::Operation;
+pub use values::receipt::{CallNumber, CallNumberError, OperationId, Receipt, Receipts};
 pub use values::request::{Limits, Request, RequestError};
 pub use values::time::Timestamp;
 pub use vote::{Tally, Verdict, Vote};

@@ -47,6 +47,8 @@ pub enum Mutant {
     M34,
     M35,
     M36,
+    M37,
+    M38,
     F1,
     F2,
     F3,
@@ -81,7 +83,7 @@ pub fn plant(mutant: Mutant) {
 
 impl Mutant {
     /// All M mutants, in numerical order.
-    pub const ALL: [Self; 36] = [
+    pub const ALL: [Self; 38] = [
         Self::M1,
         Self::M2,
         Self::M3,
@@ -118,6 +120,8 @@ impl Mutant {
         Self::M34,
         Self::M35,
         Self::M36,
+        Self::M37,
+        Self::M38,
     ];
 
     /// The mutants of the full-stack simulation.
@@ -175,6 +179,8 @@ impl Mutant {
                 "a late registration restores earlier addresses of a participant with a shared journal"
             }
             Self::M36 => "a hold that a transaction has promised expires",
+            Self::M37 => "a repeated call of an interactive transaction joins again",
+            Self::M38 => "a branch promises joined work without comparing it with the initiator's receipt",
             Self::F1 => "a leader resumes its term after a restart",
             Self::F2 => "dead connections are not detected",
             Self::F3 => "a stream to another node is connected before there is anything to send",

@@ -12,7 +12,7 @@ use crate::promise::PromiseReport;
 use crate::table::{Command, DecisionRecord, Proposal, Witness};
 use crate::{
     AbortReason, Decision, IgnoreReason, Members, Operation, ParticipantId, PromiseReports, PromiseState,
-    Request, RequestHash, Tally, Timestamp, TransactionId, Verdict, Violation, Vote,
+    Receipt, Receipts, Request, RequestHash, Tally, Timestamp, TransactionId, Verdict, Violation, Vote,
 };
 
 /// The phases of a transaction.
@@ -104,6 +104,8 @@ pub enum TransactionEffect {
         participant: ParticipantId,
         /// The operation; absent if the member should already have it.
         operation: Option<Operation>,
+        /// What the member of an interactive transaction must hold.
+        receipt: Option<Box<Receipt>>,
     },
     /// Propose a decision to the table, and continue with the recorded one. No message may contain a decision before it is recorded.
     Decide(Proposal),
@@ -157,6 +159,7 @@ impl Transaction {
             .map(|(participant, operation)| TransactionEffect::Prepare {
                 participant: participant.clone(),
                 operation: Some(operation.clone()),
+                receipt: None,
             });
         (
             Self::preparing(id, request.hash(), request.members().clone(), deadline),
@@ -164,8 +167,24 @@ impl Transaction {
         )
     }
 
-    /// Starts a transaction whose members should know their operations: an interactive one at its commit, or one that an earlier
-    /// leader left undecided (R6). A member that never saw its operation votes No.
+    /// Starts the commit of an interactive transaction, whose members have received their operations from the application.
+    pub fn interactive(
+        id: TransactionId,
+        members: Members,
+        receipts: &Receipts,
+        deadline: Timestamp,
+    ) -> (Self, Vec<TransactionEffect>) {
+        let ask = |participant: &ParticipantId| TransactionEffect::Prepare {
+            participant: participant.clone(),
+            operation: None,
+            receipt: receipts.get(participant).cloned().map(Box::new),
+        };
+        let effects = members.iter().map(ask).collect();
+        let request_hash = RequestHash::of_members(&members);
+        (Self::preparing(id, request_hash, members, deadline), effects)
+    }
+
+    /// Starts a transaction that an earlier leader left undecided (R6). A member that never saw its operation or its receipt votes No.
     pub fn adopted(
         id: TransactionId,
         request_hash: RequestHash,
@@ -175,6 +194,7 @@ impl Transaction {
         let ask = |participant: &ParticipantId| TransactionEffect::Prepare {
             participant: participant.clone(),
             operation: None,
+            receipt: None,
         };
         let effects = members.iter().map(ask).collect();
         (Self::preparing(id, request_hash, members, deadline), effects)
@@ -455,6 +475,7 @@ impl Transaction {
         let ask = |participant| TransactionEffect::Prepare {
             participant,
             operation: None,
+            receipt: None,
         };
         asked.into_iter().map(ask).collect()
     }

@@ -17,6 +17,7 @@ fn in_doubt() -> Branch {
         members: Members::from(["p1".parse().unwrap()]),
         request_hash: HASH,
         operation: Some(Operation::new("x")),
+        receipt: None,
         deadline: Timestamp::from_unix_ms(1000),
     };
     let redo = Bytes::from_static(b"redo");

@@ -6,8 +6,8 @@
 //! agrees with the decision. In every final state no branch is in doubt, no holds remain, and every member knows each decision. A scope
 //! also fails if it never reaches its expected outcomes.
 //!
-//! The model leaves out interactive transactions, a request that is retried under its key with a new id, Raft, and durations. Cluster time
-//! advances only once, and a branch in doubt may inquire at any time.
+//! The calls of an interactive transaction have a model of their own, `exhaustive/calls.rs`. Left out are a request that is retried under
+//! its key with a new id, Raft, and durations. Cluster time advances only once, and a branch in doubt may inquire at any time.
 //!
 //! Without optimisation the scopes are narrower, so that they take seconds. `cargo test -p unanimo-core --release --test model` explores
 //! the wide ones and prints how many states there are. `UNANIMO_MODEL_THREADS` and `UNANIMO_MODEL` (part of a scope's name) choose threads

@@ -21,6 +21,7 @@ fn request(request_hash: RequestHash) -> PrepareRequest {
         members: Members::from(["p1".parse().unwrap()]),
         request_hash,
         operation: Some(Operation::new("x")),
+        receipt: None,
         deadline: Timestamp::from_unix_ms(1000),
     }
 }

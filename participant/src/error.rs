@@ -253,6 +253,10 @@ pub enum JoinError {
     /// Another operation of the transaction is running here; nothing was changed. Run a transaction's operations one at a time.
     #[error("another operation of this transaction is running here; nothing was done")]
     Busy,
+    /// Another copy of the call has joined, for example because a proxy retried it; nothing was done. If the client gets the reply of this
+    /// copy, it lacks the other one's result, and can only abort.
+    #[error("another copy of this call has joined the transaction; nothing was done")]
+    Repeated,
     /// The context is invalid, expired or of another cluster; nothing was done.
     #[error("{0}; nothing was done")]
     BadContext(BadContext),
@@ -279,7 +283,7 @@ impl JoinError {
     /// Whether the transaction is unchanged, so that it may continue without this operation.
     pub fn changed_nothing(&self) -> bool {
         match self {
-            Self::Refused { .. } | Self::Unknown(_) => false,
+            Self::Refused { .. } | Self::Repeated | Self::Unknown(_) => false,
             Self::Busy
             | Self::BadContext(_)
             | Self::TooLarge { .. }
@@ -294,7 +298,7 @@ impl From<JoinError> for Status {
         let message = error.to_string();
         match error {
             JoinError::Refused { .. } | JoinError::TooLate => Self::failed_precondition(message),
-            JoinError::Busy => Self::aborted(message),
+            JoinError::Busy | JoinError::Repeated => Self::aborted(message),
             JoinError::BadContext(error) => error.into(),
             JoinError::TooLarge { .. } => refusal(ErrorReason::Malformed, message),
             JoinError::NotStarted(status) | JoinError::Unknown(status) => status,

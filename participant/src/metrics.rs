@@ -313,6 +313,7 @@ impl Metrics {
             Ok(()) => "joined",
             Err(JoinError::Refused { .. }) => "refused",
             Err(JoinError::Busy) => "busy",
+            Err(JoinError::Repeated) => "repeated",
             Err(JoinError::BadContext(_)) => "bad_context",
             Err(JoinError::TooLarge { .. }) => "too_large",
             Err(JoinError::TooLate) => "too_late",

@@ -111,6 +111,7 @@ impl Peers {
                     members: request.members.clone(),
                     request_hash: request.request_hash,
                     operation: request.operation.clone(),
+                    receipt: request.receipt.clone(),
                     remaining: request.deadline.since(self.clock.now()),
                     epoch: 0,
                     watermark: None,

@@ -3,11 +3,17 @@
 //! ```text
 //! request   unanimo-context: 1;shop;019aa5e2-…;1763712005000;4870;9f1c2ab4d0e35a77
 //!                            version;cluster;transaction;deadline;remaining_ms;tag
-//! reply     unanimo-branch:  1;shop;019aa5e2-…;seats;3;joined;5be2c7a1900d4f62
-//!                            version;cluster;transaction;participant;generation;state;tag
+//! request   unanimo-call:    4
+//!                            the call's number, unique in the transaction; absent below level 6
+//! reply     unanimo-branch:  2;shop;019aa5e2-…;seats;3;joined;4;1;5be2c7a1900d4f62
+//!                            version;cluster;transaction;participant;generation;state;call;operations;tag
+//!                            for a call without a number: version 1, without call and operations
 //! reply     unanimo-hold-ms: 300000
 //!                            only if the participant holds work for a shorter time than remaining_ms
 //! ```
+//!
+//! The number has a header of its own, so that a service that does not know it can still take part. A reply may have several reports, in
+//! several headers or separated by commas.
 //!
 //! The tag is a checksum, the first eight bytes of a SHA-256 over the other fields. It detects corruption, truncation and manual
 //! edits. It is not a signature: computing it needs no key. TLS and the services' own authentication prevent forgery, as for every other
@@ -21,20 +27,24 @@ use http::{HeaderMap, StatusCode};
 use sha2::{Digest, Sha256};
 use thiserror::Error;
 use tonic::{Code, Status};
-use unanimo_core::{ClusterId, Generation, ParticipantId, Timestamp, TransactionId};
+use unanimo_core::{CallNumber, ClusterId, Generation, ParticipantId, Timestamp, TransactionId};
 
 use crate::{ErrorReason, refusal};
 
 /// Metadata key of the context in a request.
 pub const CONTEXT_KEY: &str = "unanimo-context";
+/// Metadata key of the [`CallNumber`] in a request.
+pub const CALL_KEY: &str = "unanimo-call";
 /// Metadata key of the branch report in a reply.
 pub const BRANCH_KEY: &str = "unanimo-branch";
 /// Metadata key of a reply's hold time in milliseconds, counted from the first call that joined. Sent only if it is shorter than
 /// the transaction's remaining time.
 pub const HOLD_KEY: &str = "unanimo-hold-ms";
 
-/// Format version of both values.
+/// Format version of the context, and of the report on a call without a number.
 const VERSION: &str = "1";
+/// Format version of the report on a numbered call.
+const NUMBERED_VERSION: &str = "2";
 /// Maximum length of a value. Valid ones are shorter: two names of 64 bytes, an id and numbers.
 const MAX_VALUE_BYTES: usize = 512;
 
@@ -64,6 +74,17 @@ pub struct BranchReport {
     pub generation: Generation,
     /// The state of the branch after the call.
     pub state: BranchState,
+    /// None if the call had no number.
+    pub work: Option<CallWork>,
+}
+
+/// What a numbered call has added to a branch.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CallWork {
+    /// The number of the call.
+    pub call: CallNumber,
+    /// How many operations the call has joined.
+    pub operations: u32,
 }
 
 /// The state of a branch after a call.
@@ -89,7 +110,7 @@ pub enum BadContext {
     },
     /// The format is unknown.
     #[error(
-        "{key} has an unknown format ({fields} fields, version {version:?}); expected the format of version 1"
+        "{key} has an unknown format ({fields} fields, version {version:?}); docs/interactive.md has the formats"
     )]
     OtherForm {
         /// The key of the metadata.
@@ -176,6 +197,7 @@ impl Context {
     pub fn to_wire(&self) -> String {
         seal(
             CONTEXT_KEY,
+            VERSION,
             &[
                 self.cluster.as_str(),
                 &self.transaction.to_string(),
@@ -185,10 +207,28 @@ impl Context {
         )
     }
 
+    /// Takes the context and the call's number out of the headers of a call, so that a copy of the headers joins no other service. None if
+    /// the call belongs to no transaction.
+    pub fn take_from(
+        headers: &mut HeaderMap,
+        ours: &ClusterId,
+    ) -> Result<Option<(Self, Option<CallNumber>)>, BadContext> {
+        let Some(context) = single_value(headers, CONTEXT_KEY)? else {
+            return Ok(None);
+        };
+        let context = Self::from_wire(context, ours)?;
+        let (key, field) = (CALL_KEY, "number");
+        let call = single_value(headers, key)?.map(str::parse).transpose();
+        let call = call.map_err(|_| BadContext::Malformed { key, field })?;
+        headers.remove(CONTEXT_KEY);
+        headers.remove(CALL_KEY);
+        Ok(Some((context, call)))
+    }
+
     /// Parses a context for this cluster, and refuses one whose deadline has passed.
     pub fn from_wire(text: &str, ours: &ClusterId) -> Result<Self, BadContext> {
         let key = CONTEXT_KEY;
-        let [cluster, transaction, deadline, remaining] = open(key, text)?;
+        let [cluster, transaction, deadline, remaining] = open(key, VERSION, text)?;
         let malformed = |field| BadContext::Malformed { key, field };
         let number = |text: &str, field| text.parse::<u64>().map_err(|_| malformed(field));
         let context = Self {
@@ -212,23 +252,48 @@ impl Context {
 impl BranchReport {
     /// Encodes the report as a gRPC metadata value.
     pub fn to_wire(&self) -> String {
+        let (transaction, generation) = (self.transaction.to_string(), self.generation.0.to_string());
+        let fields = [
+            self.cluster.as_str(),
+            &transaction,
+            self.participant.as_str(),
+            &generation,
+            self.state.as_str(),
+        ];
+        let Some(work) = &self.work else {
+            return seal(BRANCH_KEY, VERSION, &fields);
+        };
+        let (call, operations) = (work.call.to_string(), work.operations.to_string());
         seal(
             BRANCH_KEY,
-            &[
-                self.cluster.as_str(),
-                &self.transaction.to_string(),
-                self.participant.as_str(),
-                &self.generation.0.to_string(),
-                self.state.as_str(),
-            ],
+            NUMBERED_VERSION,
+            &[&fields[..], &[&call, &operations]].concat(),
         )
+    }
+
+    /// Parses all reports in the headers of a reply.
+    pub fn all_in(headers: &HeaderMap) -> impl Iterator<Item = Result<Self, BadContext>> {
+        // A value that is not ASCII is read as an empty one, which is malformed.
+        let values = headers.get_all(BRANCH_KEY).iter();
+        let reports = values.flat_map(|value| value.to_str().unwrap_or_default().split(','));
+        reports.map(|text| Self::from_wire(text.trim()))
     }
 
     /// Parses a report.
     pub fn from_wire(text: &str) -> Result<Self, BadContext> {
         let key = BRANCH_KEY;
-        let [cluster, transaction, participant, generation, state] = open(key, text)?;
         let malformed = |field| BadContext::Malformed { key, field };
+        let (fields, work) = if text.split(';').next() == Some(NUMBERED_VERSION) {
+            let [fields @ .., call, operations] = open::<7>(key, NUMBERED_VERSION, text)?;
+            let work = CallWork {
+                call: call.parse().map_err(|_| malformed("call"))?,
+                operations: operations.parse().map_err(|_| malformed("operations"))?,
+            };
+            (fields, Some(work))
+        } else {
+            (open(key, VERSION, text)?, None)
+        };
+        let [cluster, transaction, participant, generation, state] = fields;
         let generation = generation.parse().map_err(|_| malformed("generation"))?;
         Ok(Self {
             cluster: cluster.parse().map_err(|_| malformed("cluster"))?,
@@ -236,6 +301,7 @@ impl BranchReport {
             participant: participant.parse().map_err(|_| malformed("participant"))?,
             generation: Generation(generation),
             state: BranchState::parse(state).ok_or_else(|| malformed("state"))?,
+            work,
         })
     }
 }
@@ -256,18 +322,32 @@ impl BranchState {
     }
 }
 
+/// The value of a header that may be given once.
+fn single_value<'a>(headers: &'a HeaderMap, key: &'static str) -> Result<Option<&'a str>, BadContext> {
+    let mut values = headers.get_all(key).iter();
+    match (values.next().map(|value| value.to_str()), values.next()) {
+        (None, _) => Ok(None),
+        (Some(Ok(text)), None) => Ok(Some(text)),
+        (Some(_), _) => Err(BadContext::Unreadable { key }),
+    }
+}
+
 /// Prepends the version to the fields, and appends the tag.
-fn seal(key: &'static str, fields: &[&str]) -> String {
-    let body = format!("{VERSION};{}", fields.join(";"));
+fn seal(key: &'static str, version: &str, fields: &[&str]) -> String {
+    let body = format!("{version};{}", fields.join(";"));
     let tag = tag(key, &body);
     format!("{body};{tag}")
 }
 
 /// Checks version and tag, and returns the fields between them.
-fn open<'a, const N: usize>(key: &'static str, text: &'a str) -> Result<[&'a str; N], BadContext> {
+fn open<'a, const N: usize>(
+    key: &'static str,
+    expected: &str,
+    text: &'a str,
+) -> Result<[&'a str; N], BadContext> {
     let fields: Vec<&str> = text.split(';').take(MAX_VALUE_BYTES).collect();
     let version = fields[0];
-    if version != VERSION || fields.len() != N + 2 || text.len() > MAX_VALUE_BYTES {
+    if version != expected || fields.len() != N + 2 || text.len() > MAX_VALUE_BYTES {
         return Err(BadContext::OtherForm {
             key,
             fields: fields.len(),
@@ -318,7 +398,34 @@ mod tests {
             participant: "seats".parse().unwrap(),
             generation: Generation(3),
             state: BranchState::Joined,
+            work: Some(CallWork {
+                call: "4.1".parse().unwrap(),
+                operations: 2,
+            }),
         }
+    }
+
+    /// Clients that do not number their calls read only this form.
+    #[test]
+    fn the_report_on_a_call_without_a_number_has_version_1() {
+        let report = BranchReport {
+            work: None,
+            ..report()
+        };
+        let wire = report.to_wire();
+        let expected = format!("1;shop;{};seats;3;joined", report.transaction);
+        assert_eq!(wire.rsplit_once(';').unwrap().0, expected);
+        assert_eq!(BranchReport::from_wire(&wire), Ok(report));
+    }
+
+    #[test]
+    fn a_proxy_may_join_reports_with_commas() {
+        let (mut headers, wire) = (HeaderMap::new(), report().to_wire());
+        for value in [format!("{wire}, {wire}"), wire] {
+            headers.append(BRANCH_KEY, value.parse().unwrap());
+        }
+        let reports: Vec<_> = BranchReport::all_in(&headers).collect();
+        assert_eq!(reports, vec![Ok(report()); 3]);
     }
 
     #[test]
@@ -390,7 +497,7 @@ mod tests {
             ["shop", "x", "1", "1"],
             ["shop", &context().transaction.to_string(), "-1", "1"],
         ] {
-            let text = seal(CONTEXT_KEY, &fields);
+            let text = seal(CONTEXT_KEY, VERSION, &fields);
             assert!(matches!(
                 Context::from_wire(&text, &ours),
                 Err(BadContext::Malformed { .. })

@@ -23,7 +23,8 @@ mod reflection;
 mod settlement;
 
 pub use context::{
-    BRANCH_KEY, BadContext, BranchReport, BranchState, CONTEXT_KEY, Context, HOLD_KEY, refuse_call,
+    BRANCH_KEY, BadContext, BranchReport, BranchState, CALL_KEY, CONTEXT_KEY, CallWork, Context, HOLD_KEY,
+    refuse_call,
 };
 #[allow(deprecated, reason = "exports the alias")]
 pub use convert::Registering;
@@ -32,7 +33,8 @@ pub use convert::{
     ParticipantAnswer, ParticipantCall, ParticipantMessage, ParticipantReply, PrepareMessage, PrepareVote,
     RegisterMessage, RegistrationReceipt, SingleAddressRegistration, audit_entry_to_wire, check_cluster,
     decode_members, encode_members, encode_names, known_members, malformed_answer, members_from_wire,
-    members_to_wire, operation_branches, transaction_from_wire, whole_milliseconds,
+    members_to_wire, operation_branches, receipts_from_wire, receipts_to_wire, transaction_from_wire,
+    whole_milliseconds,
 };
 pub use error::{
     ERROR_DOMAIN, ErrorReason, definite, describe, forbidden, is_tls_required, never_processed, never_sent,

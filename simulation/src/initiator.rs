@@ -178,6 +178,7 @@ impl World {
         let request = JoinRequest {
             cluster: self.cluster.clone(),
             operation: Operation::new(what.to_string().into_bytes()),
+            id: None,
             deadline: Timestamp::default(),
         };
         let message = Message::Input {

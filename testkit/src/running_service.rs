@@ -321,6 +321,7 @@ async fn call_participant(mut client: Client, message: &Message) -> Result<Answe
                 members: [name.clone()].into(),
                 request_hash: hash(),
                 operation: Some(Operation::new(operation.clone())),
+                receipt: None,
                 remaining: TIMEOUT,
                 epoch: 1,
                 watermark: None,

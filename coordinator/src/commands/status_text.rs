@@ -23,6 +23,11 @@ const PROTECTIONS: &[(Level, &str)] = &[
     (Level::OWNERSHIP, "idempotency keys that belong to clients"),
     (Level::RECOVERY, "accepting the participants of a lost cluster"),
     (Level::APPLIED, "answers that wait until a commit can be read"),
+    (
+        Level::RECEIPTS,
+        "interactive transactions that withstand repeated calls",
+    ),
+    (Level::PINNING, "clients that notice a restored cluster"),
 ];
 
 pub(super) fn describe(status: &v1::GetStatusReply) -> String {

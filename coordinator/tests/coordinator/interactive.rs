@@ -22,6 +22,7 @@ async fn interactive_transactions_commit_and_abort() {
         transaction: begun.transaction.clone(),
         participants: vec!["a".to_owned()],
         voting_timeout_ms: 60_000,
+        ..Default::default()
     };
     let reply = until_known(async || client.commit(request.clone()).await).await;
     let reply = reply.unwrap().into_inner();
@@ -91,6 +92,7 @@ async fn an_abort_of_an_unknown_transaction_is_final_for_every_request_under_its
             transaction: t.to_string(),
             participants: vec!["b".to_owned()],
             voting_timeout_ms: 60_000,
+            ..Default::default()
         };
         let reply = until_known(async || client.commit(commit.clone()).await).await;
         let reply = reply.unwrap().into_inner();

@@ -90,6 +90,7 @@ async fn unknown_members_are_refused_and_counted_once_by_every_node() {
             transaction: transaction.to_string(),
             participants: vec!["a".to_owned(), "ghost".to_owned()],
             voting_timeout_ms: 0,
+            ..Default::default()
         };
         let reason = until_refused(async || client.clone().commit(commit.clone()).await).await;
         assert_eq!(reason, ErrorReason::UnknownParticipant);

@@ -343,6 +343,7 @@ async fn a_recovered_cluster_does_not_abort_possibly_committed_transactions() {
         transaction: retried.to_string(),
         participants: vec!["a".to_owned(), "b".to_owned()],
         voting_timeout_ms: 0,
+        ..Default::default()
     };
     eventually("the cause of the unknown outcome", async || {
         let unknown = client.clone().commit(retry.clone()).await.unwrap_err();

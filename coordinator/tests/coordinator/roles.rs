@@ -91,6 +91,7 @@ fn message(call: Call, cluster: &TestCluster, node: u64, bank: &TestParticipant)
             transaction,
             participants: vec![participant],
             voting_timeout_ms: 0,
+            ..Default::default()
         }
         .encode_to_vec(),
         Call::Abort => v1::AbortTransactionRequest {

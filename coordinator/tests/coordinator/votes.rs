@@ -175,6 +175,7 @@ async fn the_reply_has_the_timeout_of_the_voting_phase() {
             transaction: new_transaction().to_string(),
             participants: vec!["a".to_owned()],
             voting_timeout_ms: requested,
+            ..Default::default()
         };
         let mut leader = cluster.coordinator(0).await;
         let submitted = until_known(async || leader.submit(submit.clone()).await).await;

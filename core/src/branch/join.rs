@@ -2,6 +2,8 @@
 //!
 //! Joined work is neither durable nor promised: it is lost in a crash, and released at its deadline or when one of its operations
 //! is refused. Only a `Prepare` turns it into a promise, after the resource manager's vote.
+//!
+//! A branch takes each operation of a numbered call once, and promises only the work that the initiator's [`Receipt`] names (R9).
 
 use smallvec::smallvec;
 
@@ -9,8 +11,9 @@ use super::{
     BranchEffect, BranchEffects, JoinAnswer, JoinRequest, Phase, PrepareRequest, Resolution, Transition, Work,
 };
 use super::{finish_aborted, ignore, no, release_holds};
-use crate::values::refusal::{ABORTED, EXPIRED, TOO_LATE};
-use crate::{IgnoreReason, RequestHash, Timestamp, TransactionId, Vote};
+use crate::mutants::{self, Mutant};
+use crate::values::refusal::{ABORTED, EXPIRED, OTHER_WORK, TOO_LATE};
+use crate::{IgnoreReason, OperationId, Receipt, RequestHash, Timestamp, TransactionId, Vote};
 
 const UNFINISHED: &str = "an operation was still running when the commit was requested";
 const COMMITTING: &str = "the commit of the transaction has begun here, it takes no more operations";
@@ -36,6 +39,25 @@ fn interrupt(done: Option<Work>, reason: &str, mut then: BranchEffects) -> Trans
     (Phase::Interrupted { done, reason }, then)
 }
 
+/// Whether the operation is the next one of its call. A repeated call starts with an operation that the branch already has.
+fn is_next(receipt: Option<&Receipt>, id: Option<&OperationId>) -> bool {
+    let Some(id) = id else {
+        return true;
+    };
+    let held = receipt.and_then(|receipt| receipt.calls.get(&id.call));
+    held.copied().unwrap_or_default() == id.index || mutants::is_on(Mutant::M37)
+}
+
+/// The receipt after this operation has joined.
+fn with_operation(receipt: Option<Box<Receipt>>, id: Option<OperationId>) -> Option<Box<Receipt>> {
+    let Some(id) = id else {
+        return receipt;
+    };
+    let mut receipt = receipt.unwrap_or_else(|| Box::new(Receipt::new(id.generation)));
+    receipt.calls.insert(id.call, id.index.saturating_add(1));
+    Some(receipt)
+}
+
 pub(super) fn join(
     transaction: TransactionId,
     phase: Phase,
@@ -43,39 +65,47 @@ pub(super) fn join(
     now: Timestamp,
 ) -> Transition {
     let answer = |phase, answer| (phase, smallvec![BranchEffect::AnswerJoin(answer)]);
-    let operation = request.operation.clone();
+    let (operation, id) = (request.operation.clone(), request.id.as_ref());
+    let joining = |request, done, receipt, effect| {
+        let request = Box::new(request);
+        (
+            Phase::Joining {
+                request,
+                done,
+                receipt,
+            },
+            smallvec![effect],
+        )
+    };
     match phase {
+        Phase::Unknown if !is_next(None, id) => answer(phase, JoinAnswer::Repeated),
+        Phase::Joined { ref receipt, .. } if !is_next(receipt.as_deref(), id) => {
+            answer(phase, JoinAnswer::Repeated)
+        }
+        Phase::Joining {
+            request: ref running,
+            ref receipt,
+            ..
+        } if !is_next(receipt.as_deref(), id) || (id.is_some() && running.id.as_ref() == id) => {
+            answer(phase, JoinAnswer::Repeated)
+        }
         Phase::Unknown if now >= request.deadline => answer(phase, refused(EXPIRED)),
         // One refused operation aborts the branch, so that the rest of its work cannot be committed by mistake.
         Phase::Joined { work, .. } if now >= request.deadline => {
             let reply = smallvec![BranchEffect::AnswerJoin(refused(EXPIRED))];
             release(transaction, work, EXPIRED, reply)
         }
-        Phase::Unknown => {
-            let done = None;
-            (
-                Phase::Joining { request, done },
-                smallvec![BranchEffect::Join(operation)],
-            )
-        }
-        // The earlier operations only read, so there are no holds to extend, and this operation starts like a first one.
-        Phase::Joined { work: Work::Read, .. } => {
-            let done = Some(Work::Read);
-            (
-                Phase::Joining { request, done },
-                smallvec![BranchEffect::Join(operation)],
-            )
-        }
-        Phase::Joined {
-            work: Work::Held { redo },
-            ..
-        } => {
-            let effects = smallvec![BranchEffect::Extend {
-                redo: redo.clone(),
-                operation,
-            }];
-            let done = Some(Work::Held { redo });
-            (Phase::Joining { request, done }, effects)
+        Phase::Unknown => joining(request, None, None, BranchEffect::Join(operation)),
+        Phase::Joined { work, receipt, .. } => {
+            let effect = match &work {
+                // The earlier operations only read, so there are no holds to extend, and this operation starts like a first one.
+                Work::Read => BranchEffect::Join(operation),
+                Work::Held { redo } => BranchEffect::Extend {
+                    redo: redo.clone(),
+                    operation,
+                },
+            };
+            joining(request, Some(work), receipt, effect)
         }
         Phase::Joining { .. } => answer(phase, JoinAnswer::Busy),
         Phase::Cancelling => answer(phase, refused(ABORTED)),
@@ -100,7 +130,7 @@ pub(super) fn join(
 pub(super) fn handle_resolution(
     transaction: TransactionId,
     request: JoinRequest,
-    done: Option<Work>,
+    (done, receipt): (Option<Work>, Option<Box<Receipt>>),
     resolution: Resolution,
     now: Timestamp,
 ) -> Transition {
@@ -129,9 +159,13 @@ pub(super) fn handle_resolution(
         let reply = smallvec![BranchEffect::AnswerPendingJoin(refused(EXPIRED))];
         return release(transaction, work, EXPIRED, reply);
     }
-    let deadline = request.deadline;
+    let (receipt, deadline) = (with_operation(receipt, request.id), request.deadline);
     (
-        Phase::Joined { work, deadline },
+        Phase::Joined {
+            work,
+            receipt,
+            deadline,
+        },
         smallvec![BranchEffect::AnswerPendingJoin(JoinAnswer::Joined)],
     )
 }
@@ -176,9 +210,15 @@ pub(super) fn prepare_unfinished(done: Option<Work>) -> Transition {
 pub(super) fn prepare(
     transaction: TransactionId,
     work: Work,
+    receipt: Option<Box<Receipt>>,
     request: PrepareRequest,
     now: Timestamp,
 ) -> Transition {
+    // A leader that takes the transaction over has no receipt, as it has no operations (R6), so it cannot complete this branch.
+    if receipt != request.receipt && !mutants::is_on(Mutant::M38) {
+        let reply = smallvec![BranchEffect::Vote(no(OTHER_WORK))];
+        return release(transaction, work, OTHER_WORK, reply);
+    }
     if now >= request.deadline {
         let reply = smallvec![BranchEffect::Vote(no(TOO_LATE))];
         return release(transaction, work, TOO_LATE, reply);
@@ -241,11 +281,13 @@ mod tests {
         let redo = Bytes::from_static(b"redo");
         let phase = Phase::Joined {
             work: Work::Held { redo: redo.clone() },
+            receipt: None,
             deadline: time(100),
         };
         let request = JoinRequest {
             cluster: "shop".parse().unwrap(),
             operation: Operation::new("debit"),
+            id: None,
             deadline: time(50),
         };
         let (phase, effects) = join(TransactionId::new(time(1), 1), phase, request, time(60));

@@ -6,8 +6,8 @@ use smallvec::SmallVec;
 use crate::mutants::{self, Mutant};
 use crate::table::{ClusterIdentity, Witness};
 use crate::{
-    ClusterId, Decision, IgnoreReason, Members, Operation, Prepared, Record, RequestHash, Timestamp,
-    Violation, Vote,
+    ClusterId, Decision, IgnoreReason, Members, Operation, OperationId, Prepared, Receipt, Record,
+    RequestHash, Timestamp, Violation, Vote,
 };
 
 /// An operation that the application sends to a branch.
@@ -17,6 +17,8 @@ pub struct JoinRequest {
     pub cluster: ClusterId,
     /// The payload for the resource manager.
     pub operation: Operation,
+    /// None if the call has no number.
+    pub id: Option<OperationId>,
     /// The time, by this participant's clock, at which the branch releases its work unless it is prepared.
     pub deadline: Timestamp,
 }
@@ -33,6 +35,9 @@ pub enum JoinAnswer {
     },
     /// Another operation of the transaction is running here. Nothing was changed.
     Busy,
+    /// The operation is not the next one of its call: another copy of the call has joined, or the call's earlier operations are lost.
+    /// Nothing was changed.
+    Repeated,
 }
 
 /// A `Prepare` for a branch.
@@ -46,6 +51,8 @@ pub struct PrepareRequest {
     pub request_hash: RequestHash,
     /// The operation; absent if the branch should have received it earlier.
     pub operation: Option<Operation>,
+    /// The numbered calls that the branch must hold. Only the initiator's own `Commit` provides it.
+    pub receipt: Option<Box<Receipt>>,
     /// When the voting phase ends, by this participant's clock.
     pub deadline: Timestamp,
 }

@@ -5,7 +5,7 @@ use std::fmt;
 use bytes::Bytes;
 
 use super::{JoinRequest, PrepareRequest};
-use crate::{Prepared, RequestHash, Timestamp};
+use crate::{Prepared, Receipt, RequestHash, Timestamp};
 
 /// Work that the resource manager has done for a branch before its vote.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -47,14 +47,18 @@ pub enum Phase {
     /// The resource manager works on an operation of an interactive transaction.
     Joining {
         /// The join that is in progress.
-        request: JoinRequest,
+        request: Box<JoinRequest>,
         /// The work of earlier operations.
         done: Option<Work>,
+        /// The numbered calls in `done`.
+        receipt: Option<Box<Receipt>>,
     },
     /// Work is held until a vote is requested or the deadline passes.
     Joined {
         /// The work of the operations so far.
         work: Work,
+        /// The numbered calls in `work`.
+        receipt: Option<Box<Receipt>>,
         /// When the work is released, by this participant's clock.
         deadline: Timestamp,
     },

@@ -6,8 +6,8 @@ use super::{Freshness, Node, Refusal, are_registered, check_age, may_have_lost};
 use crate::mutants::{self, Mutant};
 use crate::table::{DecisionRecord, Proposal, View};
 use crate::{
-    AbortReason, Decision, Limits, Members, Request, RequestError, RequestHash, Timestamp, Transaction,
-    TransactionEffect, TransactionId,
+    AbortReason, Decision, Limits, Members, Receipt, Receipts, Request, RequestError, RequestHash, Timestamp,
+    Transaction, TransactionEffect, TransactionId,
 };
 
 /// A request to commit a transaction.
@@ -25,7 +25,7 @@ enum CommitWork<'a> {
     /// The members get their operations with the Prepare.
     OneShot(&'a Request),
     /// The members got their operations when they joined.
-    Interactive(&'a Members),
+    Interactive(&'a Members, &'a Receipts),
 }
 
 impl<'a> CommitRequest<'a> {
@@ -38,12 +38,12 @@ impl<'a> CommitRequest<'a> {
         }
     }
 
-    /// A request for an interactive transaction, whose hash covers only the members.
-    pub fn interactive(transaction: TransactionId, members: &'a Members) -> Self {
+    /// A request for an interactive transaction, whose hash covers only the members: a retry gets the outcome without the receipts.
+    pub fn interactive(transaction: TransactionId, members: &'a Members, receipts: &'a Receipts) -> Self {
         Self {
             transaction,
             request_hash: RequestHash::of_members(members),
-            work: CommitWork::Interactive(members),
+            work: CommitWork::Interactive(members, receipts),
         }
     }
 
@@ -51,15 +51,15 @@ impl<'a> CommitRequest<'a> {
     pub fn members(&self) -> &'a Members {
         match self.work {
             CommitWork::OneShot(request) => request.members(),
-            CommitWork::Interactive(members) => members,
+            CommitWork::Interactive(members, _) => members,
         }
     }
 
-    /// The total size of the operations in bytes.
+    /// The total size of the operations or receipts in bytes.
     pub fn operation_bytes(&self) -> usize {
         match self.work {
             CommitWork::OneShot(request) => request.operation_bytes(),
-            CommitWork::Interactive(_) => 0,
+            CommitWork::Interactive(_, receipts) => receipts.values().map(Receipt::bytes).sum(),
         }
     }
 
@@ -67,8 +67,8 @@ impl<'a> CommitRequest<'a> {
     pub fn start(&self, deadline: Timestamp) -> (Transaction, Vec<TransactionEffect>) {
         match self.work {
             CommitWork::OneShot(request) => Transaction::submitted(self.transaction, request, deadline),
-            CommitWork::Interactive(members) => {
-                Transaction::adopted(self.transaction, self.request_hash, members.clone(), deadline)
+            CommitWork::Interactive(members, receipts) => {
+                Transaction::interactive(self.transaction, members.clone(), receipts, deadline)
             }
         }
     }
@@ -76,7 +76,7 @@ impl<'a> CommitRequest<'a> {
     fn check(&self, limits: Limits) -> Result<(), RequestError> {
         match self.work {
             CommitWork::OneShot(request) => request.check(limits),
-            CommitWork::Interactive(members) => limits.check_members(members.len()),
+            CommitWork::Interactive(members, _) => limits.check_members(members.len()),
         }
     }
 }

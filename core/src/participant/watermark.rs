@@ -159,6 +159,7 @@ mod tests {
     #[test]
     fn admission_to_an_unknown_branch_depends_on_its_id_and_the_input() {
         let join = BranchInput::Join(JoinRequest {
+            id: None,
             cluster: "test".parse().unwrap(),
             operation: Operation::new("x"),
             deadline: day(10),

@@ -35,6 +35,10 @@ impl Level {
     pub const RECOVERY: Self = Self(5);
     /// The answer to an initiator waits until the members have applied the commit.
     pub const APPLIED: Self = Self(6);
+    /// Clients number the calls of interactive transactions, and leaders pass their [receipts](crate::Receipt) to the members.
+    pub const RECEIPTS: Self = Self(6);
+    /// Replies name the cluster's identity, so that clients can pin it.
+    pub const PINNING: Self = Self(6);
     /// The highest level that this version supports.
     pub const HIGHEST: Self = Self::APPLIED;
 }

@@ -8,10 +8,12 @@ pub(crate) const EXPIRED: &str =
 pub(crate) const SUPERSEDED: &str = "this participant has already promised or finished the transaction";
 /// Why a shared journal refuses to promise a closed transaction.
 pub const CLOSED: &str = "the transaction is closed: its outcome may be forgotten";
+pub(crate) const OTHER_WORK: &str =
+    "the vote was requested without a receipt of exactly the calls that this participant holds";
 /// Part of the protocol: a cluster that replaces a lost one recognises this text.
 pub(crate) const OTHER_REQUEST: &str = "the transaction id belongs to another request";
 
 /// Whether a No with this reason is transient, so that the same operation may succeed later.
 pub(crate) fn is_transient(reason: &str) -> bool {
-    [ABORTED, NEVER_SAW, TOO_LATE, EXPIRED].contains(&reason)
+    [ABORTED, NEVER_SAW, TOO_LATE, EXPIRED, OTHER_WORK].contains(&reason)
 }

@@ -6,6 +6,7 @@
 //!
 //! Some violations, such as a duplicate effect, are not visible in a single state. The step that causes one records it in [`rule::Facts`].
 
+mod calls;
 mod coordinator;
 mod message;
 mod names;

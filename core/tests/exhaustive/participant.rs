@@ -183,6 +183,7 @@ impl State {
                     members: model.names.members(members),
                     request_hash: asked.hash(),
                     operation: operation.filter(|_| with_operation).cloned(),
+                    receipt: None,
                     deadline: DEADLINE,
                 };
                 self.count_prepare(model, member, transaction);

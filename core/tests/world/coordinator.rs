@@ -114,7 +114,8 @@ impl World {
 
     /// An initiator commits an interactive transaction.
     pub(crate) fn commit(&mut self, node: usize, id: TransactionId, members: Members) {
-        let asked = CommitRequest::interactive(id, &members);
+        let receipts = unanimo_core::Receipts::new();
+        let asked = CommitRequest::interactive(id, &members, &receipts);
         self.join_or_start(node, &asked, BTreeMap::new(), false);
     }
 

@@ -247,6 +247,7 @@ impl Event {
                     JoinAnswer::Joined => "Joined".to_owned(),
                     JoinAnswer::Refused { reason } => format!("Refused({reason})"),
                     JoinAnswer::Busy => "Busy".to_owned(),
+                    JoinAnswer::Repeated => "Repeated".to_owned(),
                 };
                 format!("{at} → application {} {answer}", tx(transaction))
             }

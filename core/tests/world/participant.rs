@@ -133,6 +133,7 @@ impl World {
                     members,
                     request_hash,
                     operation,
+                    receipt: None,
                     deadline: now.after(Duration::from_millis(remaining_ms)),
                 };
                 (BranchInput::Prepare(request), caller(Some(request_hash)))
@@ -170,6 +171,7 @@ impl World {
         let request = JoinRequest {
             cluster: cluster(),
             operation: Operation::new(operation.to_owned().into_bytes()),
+            id: None,
             deadline: self.participant(at).now.after(JOIN_TIMEOUT),
         };
         self.step_branch(at, id, BranchInput::Join(request), None, None);

@@ -77,6 +77,8 @@ pub(super) fn of(mutant: Mutant) -> Vec<Detector> {
         Mutant::M35 => vec![Detector::test("unanimo-core", "model", "")],
         // No run can find this bug, because no workload uses holds (reservations made before a transaction).
         Mutant::M36 => vec![Detector::test("unanimo-core", "holds", "")],
+        // Runs have no proxy that repeats the application's calls.
+        Mutant::M37 | Mutant::M38 => vec![Detector::test("unanimo-core", "model", "calls::")],
         Mutant::F1 => vec![raft("raft_config::")],
         // Left to the full-stack simulation, which finds these bugs sooner than runs with real connections.
         Mutant::F2 | Mutant::F3 | Mutant::F5 => Vec::new(),

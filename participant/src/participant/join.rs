@@ -2,9 +2,12 @@
 
 use std::time::Duration;
 
+use http::HeaderMap;
 use tokio::sync::oneshot;
-use unanimo_core::{BranchInput, JoinAnswer, JoinRequest, Operation, ParticipantId, TransactionId};
-use unanimo_proto::{BadContext, BranchReport, BranchState, Context};
+use unanimo_core::{
+    BranchInput, CallNumber, JoinAnswer, JoinRequest, Operation, OperationId, ParticipantId, TransactionId,
+};
+use unanimo_proto::{BadContext, BranchReport, BranchState, CallWork, Context};
 
 use super::Participant;
 use crate::branch::Requester;
@@ -19,7 +22,22 @@ impl Participant {
     ///
     /// [`JoinError`], which shows whether the transaction is unchanged.
     pub async fn join(&self, context: &Context, operation: Bytes) -> Result<(), JoinError> {
-        let joined = self.try_join(context, operation).await;
+        self.join_call(context, None, operation).await
+    }
+
+    /// As [`join`](Self::join). `earlier` is what the operation's call has joined so far, if the call has a number.
+    pub(crate) async fn join_call(
+        &self,
+        context: &Context,
+        earlier: Option<CallWork>,
+        operation: Bytes,
+    ) -> Result<(), JoinError> {
+        let id = earlier.map(|earlier| OperationId {
+            generation: self.inner.generation,
+            call: earlier.call,
+            index: earlier.operations,
+        });
+        let joined = self.try_join(context, id, operation).await;
         self.count_join(&joined);
         joined
     }
@@ -32,7 +50,12 @@ impl Participant {
         }
     }
 
-    async fn try_join(&self, context: &Context, operation: Bytes) -> Result<(), JoinError> {
+    async fn try_join(
+        &self,
+        context: &Context,
+        id: Option<OperationId>,
+        operation: Bytes,
+    ) -> Result<(), JoinError> {
         let inner = &self.inner;
         if let Err(refused) = inner.lifecycle.admit() {
             return Err(JoinError::NotStarted(refused.into()));
@@ -55,6 +78,7 @@ impl Participant {
         let request = JoinRequest {
             cluster: context.cluster.clone(),
             operation: Operation::new(operation),
+            id,
             deadline: inner.clock.now().after(remaining),
         };
         let (sender, answer) = oneshot::channel();
@@ -71,6 +95,7 @@ impl Participant {
             Ok(Ok(JoinAnswer::Joined)) => Ok(()),
             Ok(Ok(JoinAnswer::Refused { reason })) => Err(JoinError::Refused { reason }),
             Ok(Ok(JoinAnswer::Busy)) => Err(JoinError::Busy),
+            Ok(Ok(JoinAnswer::Repeated)) => Err(JoinError::Repeated),
             Ok(Err(refused @ Refusal::Stopped(_))) => Err(JoinError::Unknown(refused.into())),
             Ok(Err(refused)) => Err(JoinError::NotStarted(refused.into())),
             // The sender is dropped only when the participant stops.
@@ -91,13 +116,14 @@ impl Participant {
         self.inner.options.joined_for_at_most
     }
 
-    /// Parses the transaction context of a call, and counts an invalid one.
-    pub(crate) fn read_context(&self, text: Result<&str, BadContext>) -> Result<Context, BadContext> {
-        let context = text.and_then(|text| Context::from_wire(text, &self.inner.options.cluster));
-        if let Err(error) = &context {
-            self.count_bad_context(error);
-        }
-        context
+    /// Takes the transaction's context and the call's number out of the headers of a call, and counts invalid ones. None if the call
+    /// belongs to no transaction.
+    pub(crate) fn take_context(
+        &self,
+        headers: &mut HeaderMap,
+    ) -> Result<Option<(Context, Option<CallNumber>)>, BadContext> {
+        let taken = Context::take_from(headers, &self.inner.options.cluster);
+        taken.inspect_err(|error| self.count_bad_context(error))
     }
 
     fn count_bad_context(&self, error: &BadContext) {
@@ -109,13 +135,19 @@ impl Participant {
     }
 
     /// The report about a branch for a reply's metadata.
-    pub(crate) fn report(&self, transaction: TransactionId, state: BranchState) -> BranchReport {
+    pub(crate) fn report(
+        &self,
+        transaction: TransactionId,
+        state: BranchState,
+        work: Option<CallWork>,
+    ) -> BranchReport {
         BranchReport {
             cluster: self.inner.options.cluster.clone(),
             transaction,
             participant: self.inner.options.name.clone(),
             generation: self.inner.generation,
             state,
+            work,
         }
     }
 }

@@ -338,6 +338,7 @@ impl EndpointHandlers {
             members: message.members,
             request_hash: message.request_hash,
             operation: message.operation,
+            receipt: message.receipt,
             deadline: self.clock.now().after(message.remaining),
         }
     }

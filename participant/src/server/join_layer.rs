@@ -12,9 +12,10 @@ use tokio::time::Instant;
 use tonic::Status;
 use tonic::server::NamedService;
 use tower::{Layer, Service};
+use unanimo_core::CallNumber;
 use unanimo_proto::{
-    BRANCH_KEY, BadContext, BranchReport, BranchState, CONTEXT_KEY, Context, ErrorReason, HOLD_KEY, refusal,
-    refuse_call, whole_milliseconds,
+    BRANCH_KEY, BadContext, BranchReport, BranchState, CONTEXT_KEY, CallWork, Context, ErrorReason, HOLD_KEY,
+    refusal, refuse_call, whole_milliseconds,
 };
 use unanimo_trace::{Span, TraceContext};
 
@@ -28,6 +29,8 @@ use crate::{Bytes, JoinError, Participant, ParticipantId, TransactionId};
 ///
 /// The layer takes the context out of the request. So a service to which the method forwards its headers is called outside the transaction,
 /// and cannot join it without the client's knowledge.
+///
+/// If a proxy repeats a call, the method runs again, but only one of the runs can join: the others get [`JoinError::Repeated`].
 ///
 /// ```
 /// use unanimo_participant::{Bytes, Enlistment, JoinLayer, Participant};
@@ -104,20 +107,19 @@ where
     }
 
     fn call(&mut self, mut request: http::Request<B>) -> Self::Future {
-        let Some(text) = context_of(request.headers()) else {
-            // An outer layer has taken the context. It reports for this participant, too.
-            if let Some(enlistment) = request.extensions_mut().get_mut::<Enlistment>() {
-                enlistment.participant = self.participant.clone();
+        let (context, number) = match self.participant.take_context(request.headers_mut()) {
+            Ok(Some(taken)) => taken,
+            Ok(None) => {
+                // If an outer layer has taken a context, it reports for this participant, too.
+                if let Some(enlistment) = request.extensions_mut().get_mut::<Enlistment>() {
+                    enlistment.participant = self.participant.clone();
+                }
+                return self.inner.call(request).boxed();
             }
-            return self.inner.call(request).boxed();
-        };
-        let context = match self.participant.read_context(text) {
-            Ok(context) => context,
             Err(error) => return ready(Ok(refuse_call(request.headers(), error.into()))).boxed(),
         };
-        request.headers_mut().remove(CONTEXT_KEY);
         let span = begin_span(request.headers(), context.transaction);
-        let enlistment = Enlistment::new(self.participant.clone(), context);
+        let enlistment = Enlistment::new(self.participant.clone(), context, number);
         request.extensions_mut().insert(enlistment.clone());
         let answered = span.enter(|| self.inner.call(request));
         let reporting = async move {
@@ -140,12 +142,11 @@ where
 /// The method may return the reply of another service. Its reports of work in this transaction stay, because the client would otherwise
 /// commit without that participant.
 fn add_reports(headers: &mut HeaderMap, untouched: BranchReport, work: Vec<BranchReport>) {
-    let parse = |value: &HeaderValue| BranchReport::from_wire(value.to_str().ok()?).ok();
     let is_work = |report: &BranchReport| {
         (&report.cluster, report.transaction) == (&untouched.cluster, untouched.transaction)
             && report.state != BranchState::Untouched
     };
-    let forwarded = headers.get_all(BRANCH_KEY).iter().filter_map(parse);
+    let forwarded = BranchReport::all_in(headers).flatten();
     let mut reports: Vec<_> = forwarded.chain(work).filter(is_work).collect();
     if reports.is_empty() {
         reports.push(untouched);
@@ -166,17 +167,6 @@ fn begin_span(headers: &HeaderMap, transaction: TransactionId) -> Span {
     Span::answering(caller, "join", &[("transaction", &transaction)])
 }
 
-/// The context in a call's metadata, if it has one.
-fn context_of(headers: &HeaderMap) -> Option<Result<&str, BadContext>> {
-    let unreadable = BadContext::Unreadable { key: CONTEXT_KEY };
-    let mut values = headers.get_all(CONTEXT_KEY).iter();
-    let first = values.next()?;
-    if values.next().is_some() {
-        return Some(Err(unreadable));
-    }
-    Some(first.to_str().map_err(|_| unreadable))
-}
-
 /// The enlistment of a call in an interactive transaction, through which a method passes its operations. [`JoinLayer`] puts it
 /// into the extensions of the request. Clones belong to the same call.
 #[derive(Clone)]
@@ -187,8 +177,15 @@ pub struct Enlistment {
 
 struct EnlistedCall {
     context: Context,
+    number: Option<CallNumber>,
     arrived: Instant,
     progress: Mutex<CallProgress>,
+}
+
+impl EnlistedCall {
+    fn work(&self, operations: u32) -> Option<CallWork> {
+        self.number.clone().map(|call| CallWork { call, operations })
+    }
 }
 
 #[derive(Default)]
@@ -203,8 +200,10 @@ struct CallProgress {
 struct BranchProgress {
     participant: Participant,
     state: BranchState,
-    /// Number of running operations. A dropped operation stays counted, because its result is unknown.
-    in_flight: usize,
+    /// How many operations have joined.
+    operations: u32,
+    /// Whether an operation is running. A dropped operation counts, because its result is unknown.
+    is_joining: bool,
 }
 
 impl CallProgress {
@@ -213,15 +212,17 @@ impl CallProgress {
         branch.or_insert_with(|| BranchProgress {
             participant: participant.clone(),
             state: BranchState::Untouched,
-            in_flight: 0,
+            operations: 0,
+            is_joining: false,
         })
     }
 }
 
 impl Enlistment {
-    fn new(participant: Participant, context: Context) -> Self {
+    fn new(participant: Participant, context: Context, number: Option<CallNumber>) -> Self {
         let call = Arc::new(EnlistedCall {
             context,
+            number,
             arrived: Instant::now(),
             progress: Mutex::default(),
         });
@@ -264,31 +265,20 @@ impl Enlistment {
     ///
     /// [`JoinError`], which shows whether the transaction is unchanged. It converts into a status for the caller.
     pub async fn join(&self, operation: Bytes) -> Result<(), JoinError> {
-        let (participant, context, arrived) = (&self.participant, &self.call.context, self.call.arrived);
-        let remaining = context.remaining.saturating_sub(arrived.elapsed());
-        if remaining.is_zero() {
-            let transaction = context.transaction;
-            let expired = Err(JoinError::BadContext(BadContext::Expired { transaction }));
-            participant.count_join(&expired);
-            return expired;
-        }
-        {
-            let mut progress = self.lock();
-            if progress.closed {
-                let late = Err(JoinError::TooLate);
-                participant.count_join(&late);
-                return late;
+        let participant = &self.participant;
+        let (context, earlier) = match self.begin_operation() {
+            Ok(begun) => begun,
+            Err(error) => {
+                let refused = Err(error);
+                participant.count_join(&refused);
+                return refused;
             }
-            progress.at(participant).in_flight += 1;
-        }
-        let context = Context {
-            remaining,
-            ..context.clone()
         };
-        let joined = participant.join(&context, operation).await;
+        let joined = participant.join_call(&context, earlier, operation).await;
         let mut progress = self.lock();
         let branch = progress.at(participant);
-        branch.in_flight -= 1;
+        branch.is_joining = false;
+        branch.operations += u32::from(joined.is_ok());
         let state = match &joined {
             Ok(()) => BranchState::Joined,
             Err(error) if error.changed_nothing() => BranchState::Untouched,
@@ -298,17 +288,39 @@ impl Enlistment {
         joined
     }
 
+    /// Marks an operation as running. Returns its context, and what the call has joined before it.
+    fn begin_operation(&self) -> Result<(Context, Option<CallWork>), JoinError> {
+        let mut context = self.call.context.clone();
+        context.remaining = context.remaining.saturating_sub(self.call.arrived.elapsed());
+        if context.remaining.is_zero() {
+            let transaction = context.transaction;
+            return Err(JoinError::BadContext(BadContext::Expired { transaction }));
+        }
+        let mut progress = self.lock();
+        if progress.closed {
+            return Err(JoinError::TooLate);
+        }
+        let branch = progress.at(&self.participant);
+        // The branch would take a second operation with the same index for a copy of the call.
+        if std::mem::replace(&mut branch.is_joining, true) {
+            return Err(JoinError::Busy);
+        }
+        Ok((context, self.call.work(branch.operations)))
+    }
+
     /// Refuses further operations. Returns the reports of the branches, and how long their work is held if that is shorter than the
     /// transaction's remaining time.
     fn close(&self) -> (Vec<BranchReport>, Option<Duration>) {
         let mut progress = self.lock();
         progress.closed = true;
         let report = |branch: &BranchProgress| {
-            let state = match branch.in_flight {
-                0 => branch.state,
-                _ => BranchState::Refused,
+            let state = match branch.is_joining {
+                false => branch.state,
+                true => BranchState::Refused,
             };
-            branch.participant.report(self.transaction(), state)
+            branch
+                .participant
+                .report(self.transaction(), state, self.call.work(branch.operations))
         };
         let branches = progress.branches.values();
         let joined = branches
@@ -323,7 +335,7 @@ impl Enlistment {
 
     fn report_untouched(&self) -> BranchReport {
         self.participant
-            .report(self.transaction(), BranchState::Untouched)
+            .report(self.transaction(), BranchState::Untouched, self.call.work(0))
     }
 
     fn lock(&self) -> MutexGuard<'_, CallProgress> {
@@ -344,6 +356,7 @@ mod tests {
             participant: participant.parse().unwrap(),
             generation: Generation(1),
             state,
+            work: None,
         }
     }
 

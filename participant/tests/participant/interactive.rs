@@ -58,7 +58,7 @@ pub(crate) async fn call(
     ready.call(Request::new(operations)).await.unwrap()
 }
 
-async fn begin(world: &World) -> InteractiveTransaction {
+pub(crate) async fn begin(world: &World) -> InteractiveTransaction {
     let mut options = ClientOptions::new("test".parse().unwrap(), [world.coordinator.address.clone()]);
     // A retry would count as another call.
     options.attempt_timeout = TIMEOUT;

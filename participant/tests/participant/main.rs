@@ -20,6 +20,7 @@ mod log_limits;
 mod messages;
 mod metrics;
 mod recovery;
+mod repeated_calls;
 mod serving;
 mod shared_journal;
 mod start;

@@ -8,13 +8,16 @@ mod outcome;
 mod participant_answers;
 mod participant_calls;
 mod prepare;
+mod receipt;
 mod register;
 mod trace;
 
 use bytes::Bytes;
 use thiserror::Error;
 use tonic::Status;
-use unanimo_core::{ClusterId, IdError, KeyError, Operation, ParticipantId, RequestHash, TransactionId};
+use unanimo_core::{
+    CallNumberError, ClusterId, IdError, KeyError, Operation, ParticipantId, RequestHash, TransactionId,
+};
 
 use crate::v1;
 use crate::{ErrorReason, refusal};
@@ -32,6 +35,7 @@ pub(crate) use participant_answers::{answers_from_wire, answers_to_wire};
 pub use participant_calls::{ParticipantCall, ParticipantMessage};
 pub(crate) use participant_calls::{calls_from_wire, calls_to_wire};
 pub use prepare::{PrepareMessage, PrepareVote};
+pub use receipt::{receipts_from_wire, receipts_to_wire};
 #[allow(deprecated, reason = "exports the alias")]
 pub use register::Registering;
 pub(crate) use register::addresses_to_wire;
@@ -42,7 +46,6 @@ pub(crate) use trace::{trace_from_wire, trace_to_wire};
 pub type NumberedMessage<T> = (u64, T);
 
 /// A malformed message. Definite: it had no effect.
-// Do not add variants: released errors contain this type, and programs may match it exhaustively.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum MalformedMessage {
     /// A name or id is malformed.
@@ -51,6 +54,9 @@ pub enum MalformedMessage {
     /// An idempotency key is malformed.
     #[error(transparent)]
     Key(#[from] KeyError),
+    /// The number of a call in a receipt is malformed.
+    #[error(transparent)]
+    CallNumber(#[from] CallNumberError),
     /// A required field is missing.
     #[error("field {field} is missing")]
     Missing {
@@ -97,7 +103,7 @@ pub enum MalformedMessage {
         /// The transaction of the call.
         transaction: TransactionId,
     },
-    /// The receiver of a Prepare, or the sender of an inquiry, is not among the members.
+    /// The receiver of a Prepare, the sender of an inquiry, or the participant of a receipt is not among the members.
     #[error("participant {participant} is not among the members")]
     NotAMember {
         /// The participant that is missing from the list.

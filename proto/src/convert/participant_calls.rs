@@ -6,6 +6,7 @@ use unanimo_core::{ClusterId, Members, Operation, ParticipantId, RequestHash, Tr
 use unanimo_trace::TraceContext;
 
 use super::NumberedMessage;
+use super::receipt::{receipt_from_wire, receipt_to_wire};
 use super::{
     AbortMessage, CommitMessage, MalformedMessage, PrepareMessage, decode_members, encode_members,
     participant_from_wire, trace_from_wire, trace_to_wire, watermark_from_wire, watermark_to_wire,
@@ -123,6 +124,7 @@ impl LastCall {
             ParticipantMessage::Prepare(message) => Call::Prepare(wire::Prepare {
                 members: self.write_members(message.members),
                 operation: message.operation.as_ref().map(Operation::to_shared),
+                receipt: message.receipt.as_deref().map(receipt_to_wire),
                 remaining_ms: u32::try_from(message.remaining.as_millis()).unwrap_or(u32::MAX),
             }),
             ParticipantMessage::Commit(_) => Call::Commit(wire::Commit {}),
@@ -205,6 +207,7 @@ impl LastCall {
                     members,
                     request_hash,
                     operation: prepare.operation.map(Operation::new),
+                    receipt: prepare.receipt.map(receipt_from_wire).transpose()?,
                     remaining: Duration::from_millis(u64::from(prepare.remaining_ms)),
                     epoch,
                     watermark,

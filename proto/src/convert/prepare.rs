@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use unanimo_core::table::Witness;
 use unanimo_core::{
-    ClusterId, Members, Operation, ParticipantId, PromiseState, RequestHash, TransactionId, Vote,
+    ClusterId, Members, Operation, ParticipantId, PromiseState, Receipt, RequestHash, TransactionId, Vote,
 };
 
+use super::receipt::{receipt_from_wire, receipt_to_wire};
 use super::{
     MalformedMessage, decode_members, encode_members, hash_from_wire, hash_to_wire, participant_from_wire,
     transaction_from_wire, watermark_from_wire, watermark_to_wire,
@@ -27,6 +28,8 @@ pub struct PrepareMessage {
     pub request_hash: RequestHash,
     /// The operation; absent if the receiver should already have it.
     pub operation: Option<Operation>,
+    /// The numbered calls that the receiver must hold.
+    pub receipt: Option<Box<Receipt>>,
     /// Remaining time of the voting phase.
     pub remaining: Duration,
     /// The leader's term, for logs.
@@ -45,6 +48,7 @@ impl PrepareMessage {
             members: Some(encode_members(&self.members)),
             request_hash: hash_to_wire(self.request_hash),
             operation: self.operation.as_ref().map(Operation::to_shared),
+            receipt: self.receipt.as_deref().map(receipt_to_wire),
             remaining_ms: u32::try_from(self.remaining.as_millis()).unwrap_or(u32::MAX),
             epoch: self.epoch,
             watermark: watermark_to_wire(self.watermark),
@@ -67,6 +71,7 @@ impl TryFrom<v1::PrepareRequest> for PrepareMessage {
             members,
             request_hash: hash_from_wire(&message.request_hash)?,
             operation: message.operation.map(Operation::new),
+            receipt: message.receipt.map(receipt_from_wire).transpose()?,
             remaining: Duration::from_millis(u64::from(message.remaining_ms)),
             epoch: message.epoch,
             watermark: watermark_from_wire(&message.watermark)?,

@@ -29,7 +29,8 @@ impl Exchange for Participants {
             ParticipantMessage::Prepare(message) => {
                 let operation = message.operation.as_ref();
                 let operation = operation.map_or(0, |operation| operation.as_bytes().len());
-                FIXED_BYTES + message.members.len() * NAME_BYTES + operation
+                let receipt = message.receipt.as_ref().map_or(0, |receipt| receipt.bytes());
+                FIXED_BYTES + message.members.len() * NAME_BYTES + operation + receipt
             }
             ParticipantMessage::Commit(_) | ParticipantMessage::Abort(_) => FIXED_BYTES,
         }

@@ -128,6 +128,7 @@ fn prepare(operation: Vec<u8>) -> ParticipantCall {
         members: ["stock".parse().unwrap()].into(),
         request_hash: RequestHash::from_bytes([7; 32]),
         operation: Some(Operation::new(operation)),
+        receipt: None,
         remaining: Duration::from_secs(1),
         epoch: 1,
         watermark: None,

@@ -13,7 +13,7 @@ use unanimo_core::table::{
 };
 use unanimo_core::{
     AbortReason, Branch, ClientId, ClusterId, Decision, Finish, Generation, IdempotencyKey, Members,
-    Operation, ParticipantId, Position, Prepared, PromiseState, Record, RequestHash, Timestamp,
+    Operation, ParticipantId, Position, Prepared, PromiseState, Receipt, Record, RequestHash, Timestamp,
     TransactionId, Vote,
 };
 use unanimo_proto::exchange::{Exchange as _, Participants};
@@ -26,7 +26,8 @@ use unanimo_proto::storage::{
 use unanimo_proto::{
     AbortMessage, CommitMessage, ErrorReason, Inquiry, InquiryAnswer, MalformedMessage, Outcome,
     ParticipantAnswer, ParticipantCall, ParticipantMessage, ParticipantReply, PrepareMessage, PrepareVote,
-    RegisterMessage, SingleAddressRegistration, decode_members, encode_members, encode_names, v1,
+    RegisterMessage, SingleAddressRegistration, decode_members, encode_members, encode_names,
+    receipts_from_wire, receipts_to_wire, v1,
 };
 use unanimo_trace::TraceContext;
 
@@ -101,6 +102,7 @@ fn call() -> impl Strategy<Value = ParticipantCall> {
                     participant,
                     members,
                     request_hash,
+                    receipt: operation.is_none().then(|| receipt(epoch)),
                     operation,
                     remaining,
                     epoch,
@@ -479,7 +481,8 @@ proptest! {
         let participant = members.first().unwrap().clone();
         let remaining = std::time::Duration::from_millis(u64::from(remaining));
         let operation = operation.map(Operation::new);
-        let message = PrepareMessage { transaction, participant, members, request_hash, operation, remaining, epoch, watermark };
+        let receipt = operation.is_none().then(|| receipt(epoch));
+        let message = PrepareMessage { transaction, participant, members, request_hash, operation, receipt, remaining, epoch, watermark };
         prop_assert_eq!(&PrepareMessage::try_from(message.to_wire(&cluster)).unwrap(), &message);
         let votes = [(Vote::Yes, Some(witness), promise), (Vote::ReadOnly, None, None), (Vote::No { reason }, None, None)];
         for (vote, witness, promise) in votes {
@@ -668,6 +671,7 @@ fn a_prepare_for_a_participant_that_is_not_a_member_is_refused() {
         members: names(&["a", "b"]),
         request_hash: RequestHash::from_bytes([0; 32]),
         operation: None,
+        receipt: None,
         remaining: std::time::Duration::ZERO,
         epoch: 1,
         watermark: None,
@@ -694,4 +698,28 @@ fn a_prepare_for_a_participant_that_is_not_a_member_is_refused() {
             .to_string()
             .contains("31 bytes")
     );
+}
+
+fn receipt(generation: u64) -> Box<Receipt> {
+    let calls = [("1", 2), ("3.1", 1)].map(|(call, operations)| (call.parse().unwrap(), operations));
+    Box::new(Receipt {
+        generation: Generation(generation),
+        calls: calls.into(),
+    })
+}
+
+#[test]
+fn receipts_need_a_member_and_call_numbers() {
+    let [a, b] = ["a", "b"].map(|name| ParticipantId::new(name).unwrap());
+    let receipts = [(a.clone(), *receipt(7))].into();
+    let (mut wire, members) = (receipts_to_wire(&receipts), Members::from([a]));
+    assert_eq!(receipts_from_wire(&wire, &members), Ok(receipts));
+    let error = receipts_from_wire(&wire, &[b].into()).unwrap_err();
+    assert!(
+        error.to_string().contains("a is not among the members"),
+        "{error}"
+    );
+    wire.get_mut("a").unwrap().calls[0].number.clear();
+    let error = receipts_from_wire(&wire, &members).unwrap_err();
+    assert!(error.to_string().contains("a call's number"), "{error}");
 }

@@ -234,6 +234,7 @@ impl World {
                     members: found.transaction.members().clone(),
                     request_hash,
                     operation: operation.clone(),
+                    receipt: None,
                     deadline: Timestamp::default(),
                 }),
                 _ if is_full && call.attempts > 0 => {

@@ -1,7 +1,7 @@
 //! Messages to the members of a transaction: requests for their votes, and the decision.
 
 use tokio::time::Instant;
-use unanimo_core::{Decision, Members, Operation, ParticipantId, RequestHash, TransactionId};
+use unanimo_core::{Decision, Members, Operation, ParticipantId, Receipt, RequestHash, TransactionId};
 use unanimo_proto::{AbortMessage, CommitMessage, ParticipantMessage, PrepareMessage};
 use unanimo_trace::{Span, SpanKind};
 
@@ -13,6 +13,7 @@ pub(crate) enum MemberCall {
     Prepare {
         /// None if the member already has the operation.
         operation: Option<Operation>,
+        receipt: Option<Box<Receipt>>,
     },
     /// Delivers the recorded decision.
     Deliver { decision: Decision },
@@ -72,16 +73,19 @@ impl Messages {
         let (transaction, request_hash) = (self.transaction, self.request_hash);
         let (epoch, watermark) = (self.epoch, self.watermark);
         match call {
-            MemberCall::Prepare { operation } => ParticipantMessage::Prepare(Box::new(PrepareMessage {
-                transaction,
-                participant,
-                members: self.members.clone(),
-                request_hash,
-                operation: operation.clone(),
-                remaining: self.deadline.saturating_duration_since(Instant::now()),
-                epoch,
-                watermark,
-            })),
+            MemberCall::Prepare { operation, receipt } => {
+                ParticipantMessage::Prepare(Box::new(PrepareMessage {
+                    transaction,
+                    participant,
+                    members: self.members.clone(),
+                    request_hash,
+                    operation: operation.clone(),
+                    receipt: receipt.clone(),
+                    remaining: self.deadline.saturating_duration_since(Instant::now()),
+                    epoch,
+                    watermark,
+                }))
+            }
             MemberCall::Deliver {
                 decision: Decision::Commit,
             } => ParticipantMessage::Commit(CommitMessage {

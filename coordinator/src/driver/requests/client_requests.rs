@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use unanimo_core::coordinator::{self, AbortStep, CommitRequest, CommitStep, Freshness, OutcomeStep};
 use unanimo_core::table::Proposal;
-use unanimo_core::{Decision, Members, PromiseReports, Request, TransactionId, TransactionInput};
+use unanimo_core::{Decision, Members, PromiseReports, Receipts, Request, TransactionId, TransactionInput};
 
 use crate::driver::state::active_transactions::{ActiveTransaction, TransactionResult};
 use crate::driver::state::inbox::TaskRequest;
@@ -31,9 +31,10 @@ impl Driver {
         &self,
         transaction: TransactionId,
         members: Members,
+        receipts: &Receipts,
         voting_timeout: Duration,
     ) -> Result<Decision, DriverError> {
-        let request = CommitRequest::interactive(transaction, &members);
+        let request = CommitRequest::interactive(transaction, &members, receipts);
         self.join_or_start(request, voting_timeout, None).await
     }
 

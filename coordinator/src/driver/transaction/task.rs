@@ -336,7 +336,10 @@ impl TransactionTask {
             TransactionEffect::Prepare {
                 participant,
                 operation,
-            } => self.fan_out.call(participant, MemberCall::Prepare { operation }),
+                receipt,
+            } => self
+                .fan_out
+                .call(participant, MemberCall::Prepare { operation, receipt }),
             TransactionEffect::Decide(proposal) => self.decide(proposal),
             TransactionEffect::Answer(decision) => {
                 tracing::debug!(transaction = %tx, %decision, "decided");

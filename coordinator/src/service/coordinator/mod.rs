@@ -17,7 +17,7 @@ use unanimo_proto::exchange::{Answers, Initiators, answer_initiators};
 use unanimo_proto::v1::{self, coordinator_server::Coordinator};
 use unanimo_proto::{
     ErrorReason, MalformedMessage, Outcome, RegisterMessage, check_cluster, known_members, members_from_wire,
-    operation_branches, refusal, transaction_from_wire, version_in, whole_milliseconds,
+    operation_branches, receipts_from_wire, refusal, transaction_from_wire, version_in, whole_milliseconds,
 };
 
 use super::access::{check_participants, client};
@@ -155,6 +155,7 @@ impl Coordinator for CoordinatorService {
             Ok(Response::new(v1::BeginReply {
                 cluster: self.cluster.as_str().into(),
                 transaction: transaction.into(),
+                level: self.driver.settings().map_or(0, |settings| settings.level.0),
             }))
         })
         .await
@@ -169,13 +170,17 @@ impl Coordinator for CoordinatorService {
             check_cluster(&self.cluster, &message.cluster)?;
             let transaction = transaction_from_wire(&message.transaction)?;
             let members = members_from_wire("participants", &message.participants)?;
+            let receipts = receipts_from_wire(&message.receipts, &members)?;
             check_participants(access::Call::Commit, request.extensions(), &members)?;
             if !self.driver.is_ready() {
                 let commit = async |mut leader: LeaderClient, request| leader.commit(request).await;
                 return self.forwarder.forward(request, commit).await;
             }
             let timeout = self.driver.limits().voting_timeout(message.voting_timeout_ms);
-            let decision = self.driver.commit(transaction, members, timeout).await?;
+            let decision = self
+                .driver
+                .commit(transaction, members, &receipts, timeout)
+                .await?;
             Ok(Response::new(v1::CommitTransactionReply {
                 cluster: self.cluster.as_str().into(),
                 transaction: transaction.into(),

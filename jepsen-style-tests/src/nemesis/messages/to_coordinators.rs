@@ -213,7 +213,7 @@ pub(super) fn about(
         cluster: CLUSTER.to_owned(),
         transaction: recorded.transaction.to_string(),
         participants: members_to_wire(&members),
-        voting_timeout_ms: 0,
+        ..Default::default()
     };
     add(delivery, CoordinatorMessageKind::Commit(commit));
     let delivery = match ended {

@@ -182,7 +182,9 @@ impl EffectRunner {
     fn count_join(&self, answer: &JoinAnswer) {
         match answer {
             JoinAnswer::Joined => self.counters.joined.increment(),
-            JoinAnswer::Refused { .. } | JoinAnswer::Busy => self.counters.joins_refused.increment(),
+            JoinAnswer::Refused { .. } | JoinAnswer::Busy | JoinAnswer::Repeated => {
+                self.counters.joins_refused.increment()
+            }
         }
     }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, oneshot};
 use tonic::{Request, Response, Status, Streaming};
-use unanimo_core::table::ClusterIdentity;
+use unanimo_core::table::{ClusterIdentity, Level};
 use unanimo_core::{AbortReason, Decision, TransactionId};
 use unanimo_proto::exchange::{Answers, Initiators};
 use unanimo_proto::transport::{Acceptor, Credentials};
@@ -47,6 +47,8 @@ struct CoordinatorState {
     refused_answer: Option<TransactionId>,
     /// Number of transaction ids issued; ids start at 1.
     begun: u128,
+    /// None for the highest level.
+    level: Option<Level>,
     /// The commit and abort requests of initiators.
     commits: Vec<v1::CommitTransactionRequest>,
     aborts: Vec<v1::AbortTransactionRequest>,
@@ -102,6 +104,10 @@ impl FakeCoordinator {
             address: receiver.recv().unwrap(),
             state,
         }
+    }
+
+    pub(crate) fn set_level(&self, level: Level) {
+        self.state.lock().unwrap().level = Some(level);
     }
 
     pub(crate) fn commit(&self, transaction: TransactionId) {
@@ -288,6 +294,7 @@ impl Coordinator for CoordinatorService {
         Ok(Response::new(v1::BeginReply {
             cluster: CLUSTER.to_owned(),
             transaction: super::transaction(state.begun).to_string(),
+            level: state.level.unwrap_or(Level::HIGHEST).0,
         }))
     }
 

@@ -219,6 +219,7 @@ impl Peer {
             members: [name, "other".parse().unwrap()].into(),
             request_hash: commit_hash(),
             operation: operation.map(|text| Operation::new(text.to_owned())),
+            receipt: None,
             remaining: Duration::from_secs(60),
             epoch: 1,
             watermark: None,

@@ -50,6 +50,7 @@ impl DeadlineScenario {
             members: members(),
             request_hash: HASH,
             operation: None,
+            receipt: None,
             deadline: Timestamp::default(),
         }));
         let (from, to) = (C1, Node::Participant(at));

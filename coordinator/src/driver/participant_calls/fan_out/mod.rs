@@ -211,6 +211,7 @@ mod tests {
         let prepare = |operation| TransactionEffect::Prepare {
             participant: "stock".parse().unwrap(),
             operation,
+            receipt: None,
         };
         let deliver = TransactionEffect::Deliver {
             participant: "stock".parse().unwrap(),
