@@ -1,7 +1,7 @@
 //! The client of a cluster.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Once};
+use std::sync::{Arc, Once, OnceLock};
 use std::time::Duration;
 
 use tonic::{Request, Status};
@@ -42,6 +42,8 @@ pub struct Client {
     options: Arc<ClientOptions>,
     attempts: Attempts,
     warnings: Arc<Warnings>,
+    /// The identity in the first reply that named one.
+    pinned: Arc<OnceLock<ClusterIdentity>>,
 }
 
 impl Client {
@@ -92,9 +94,10 @@ impl Client {
         Self::of_participant(options, connector, IdentityHeader::of(Caller::Cluster))
     }
 
-    /// Restricts the client to the cluster with this identity, which `unanimo status` shows. If all nodes lose their data, a new cluster
-    /// forms under the old name and would run a retried request a second time. If the client sends the old cluster's identity, the new
-    /// cluster refuses the request with [`ErrorReason::WrongCluster`]. The identity also applies to the client's clones.
+    /// Restricts the client to the cluster with this identity, which `unanimo status` shows. A cluster that was restored or formed anew has
+    /// another identity, and refuses every call with [`ErrorReason::WrongCluster`]. Unlike the identity that the client
+    /// [pins by itself](Self::submit_with_key), a configured one also protects a process that starts after the loss. It applies to the
+    /// client's clones, too.
     #[must_use]
     pub fn with_identity(self, identity: ClusterIdentity) -> Self {
         self.attempts.nodes.set_identity(identity);
@@ -118,6 +121,7 @@ impl Client {
             options,
             attempts,
             warnings: Arc::default(),
+            pinned: Arc::default(),
         })
     }
 
@@ -166,6 +170,10 @@ impl Client {
     ///
     /// The same key with different branches is refused with [`ErrorReason::RequestMismatch`]; the error names both request hashes. An abort
     /// is an outcome, too: to run an aborted request again, use a new key.
+    ///
+    /// A cluster that was restored or formed anew may have lost the key, and would run the request again. So the client pins the identity
+    /// in its first reply, and any other cluster refuses its keys with [`ErrorReason::WrongCluster`]. Calls without a key go on: the
+    /// members remember a transaction by its id.
     pub async fn submit_with_key(
         &self,
         key: &IdempotencyKey,
@@ -175,6 +183,9 @@ impl Client {
         let transaction = new_id();
         let request = v1::SubmitRequest {
             idempotency_key: key.as_str().into(),
+            identity: self
+                .pinned()
+                .map_or(String::new(), |identity| identity.to_string()),
             ..self.submit_request(transaction, branches)
         };
         let submitted = self.submit_with_retries((transaction, EarlierCall::SameKey), request, timeout);
@@ -207,6 +218,7 @@ impl Client {
             branches: branches.into_iter().map(branch).collect(),
             voting_timeout_ms: self.voting_timeout_ms(),
             idempotency_key: String::new(),
+            identity: String::new(),
         }
     }
 
@@ -232,6 +244,7 @@ impl Client {
                 check_reply(self.cluster(), transaction, &reply.cluster, &reply.transaction)?;
                 transaction
             };
+            self.pin(&reply.identity)?;
             let Outcome(decision) = Outcome::try_from(reply.outcome).map_err(malformed)?;
             Ok((answered, decision))
         };
@@ -257,6 +270,7 @@ impl Client {
             let reply: v1::BeginReply = node.begin(request).await?.into_inner();
             check_cluster(self.cluster(), &reply.cluster)?;
             let transaction = transaction_from_wire(&reply.transaction).map_err(malformed)?;
+            self.pin(&reply.identity)?;
             Ok((transaction, Level(reply.level)))
         };
         Ok(self.attempts.retry_unary(timeout, request, call).await?)
@@ -310,6 +324,7 @@ impl Client {
             let reply = connection.commit(&request, until).await?;
             self.note_granted(reply.voting_timeout_ms);
             check_reply(self.cluster(), transaction, &reply.cluster, &reply.transaction)?;
+            self.pin(&reply.identity)?;
             let Outcome(decision) = Outcome::try_from(reply.outcome).map_err(malformed)?;
             Ok(decision)
         };
@@ -338,6 +353,7 @@ impl Client {
         let call = async |mut node: NodeClient, request| {
             let reply: v1::AbortTransactionReply = node.abort(request).await?.into_inner();
             check_reply(self.cluster(), transaction, &reply.cluster, &reply.transaction)?;
+            self.pin(&reply.identity)?;
             let Outcome(decision) = Outcome::try_from(reply.outcome).map_err(malformed)?;
             Ok(decision)
         };
@@ -362,6 +378,7 @@ impl Client {
             use v1::get_outcome_reply::Known;
             let reply: v1::GetOutcomeReply = node.get_outcome(request).await?.into_inner();
             check_reply(self.cluster(), transaction, &reply.cluster, &reply.transaction)?;
+            self.pin(&reply.identity)?;
             match reply.known {
                 Some(Known::Outcome(outcome)) => {
                     Ok(Some(Outcome::try_from(Some(outcome)).map_err(malformed)?.0))
@@ -455,6 +472,23 @@ impl Client {
     #[doc(hidden)]
     pub fn is_refused_by_all(&self) -> bool {
         self.attempts.nodes.are_all_refused()
+    }
+
+    /// Pins the identity in a reply of this cluster, if it is the first one.
+    fn pin(&self, identity: &str) -> Result<(), Status> {
+        if self.pinned.get().is_none() && !identity.is_empty() {
+            let identity = identity.parse::<ClusterIdentity>().map_err(malformed)?;
+            self.pinned.get_or_init(|| identity);
+        }
+        Ok(())
+    }
+
+    /// The pinned identity, unless a configured one replaces it.
+    fn pinned(&self) -> Option<ClusterIdentity> {
+        self.pinned
+            .get()
+            .copied()
+            .filter(|_| !self.attempts.nodes.has_identity())
     }
 
     /// The requested voting timeout in milliseconds; 0 selects the cluster's default.

@@ -108,6 +108,11 @@ impl Nodes {
         }
     }
 
+    /// Whether every call carries an identity.
+    pub(crate) fn has_identity(&self) -> bool {
+        self.identity.known().is_some()
+    }
+
     pub(crate) fn count(&self) -> usize {
         self.nodes.len()
     }

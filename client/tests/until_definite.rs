@@ -108,6 +108,7 @@ impl Coordinator for ScriptedCoordinator {
         self.requests.lock().unwrap().push(request.clone());
         let answer = self.answers.lock().unwrap().pop_front().unwrap_or(Answer::Hang);
         let reply = |transaction, outcome| v1::SubmitReply {
+            identity: String::new(),
             cluster: "test".to_owned(),
             transaction,
             outcome,
@@ -140,6 +141,7 @@ impl Coordinator for ScriptedCoordinator {
     async fn begin(&self, _: Request<v1::BeginRequest>) -> Result<Response<v1::BeginReply>, Status> {
         let number = self.begun.fetch_add(1, Ordering::SeqCst);
         Ok(Response::new(v1::BeginReply {
+            identity: String::new(),
             cluster: "test".to_owned(),
             transaction: format!("018bcfe5-687b-7fff-bfff-{number:012}"),
             level: 0,
@@ -153,6 +155,7 @@ impl Coordinator for ScriptedCoordinator {
         let answer = self.answers.lock().unwrap().pop_front();
         match answer.unwrap_or(Answer::Hang) {
             Answer::Decide(decision) => Ok(Response::new(v1::CommitTransactionReply {
+                identity: String::new(),
                 cluster: "test".to_owned(),
                 transaction: request.into_inner().transaction,
                 outcome: Some(Outcome(decision).into()),
@@ -173,6 +176,7 @@ impl Coordinator for ScriptedCoordinator {
         let transaction = request.transaction.clone();
         self.aborts.send_modify(|aborts| aborts.push(request));
         Ok(Response::new(v1::AbortTransactionReply {
+            identity: String::new(),
             cluster: "test".to_owned(),
             transaction,
             outcome: Some(Outcome(Decision::Abort(AbortReason::Requested)).into()),
@@ -189,6 +193,7 @@ impl Coordinator for ScriptedCoordinator {
             _ => v1::get_outcome_reply::Known::Undecided(v1::Undecided {}),
         };
         Ok(Response::new(v1::GetOutcomeReply {
+            identity: String::new(),
             cluster: "test".to_owned(),
             transaction: request.into_inner().transaction,
             known: Some(known),

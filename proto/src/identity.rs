@@ -160,6 +160,30 @@ pub fn check_identity(settings: Option<Settings>, metadata: &MetadataMap) -> Res
     Ok(())
 }
 
+/// Refuses a request with an idempotency key from a client that has pinned another cluster. `pinned` is empty if it has pinned none.
+///
+/// # Errors
+///
+/// `WRONG_CLUSTER`, with the remedy; `MALFORMED` if `pinned` is not an identity.
+pub fn check_pinned(settings: Option<Settings>, pinned: &str) -> Result<(), Status> {
+    if pinned.is_empty() {
+        return Ok(());
+    }
+    let pinned = pinned.parse::<ClusterIdentity>();
+    let pinned = pinned.map_err(|error| refusal(ErrorReason::Malformed, format!("identity: {error}")))?;
+    if settings.is_some_and(|settings| settings.identity == pinned) {
+        return Ok(());
+    }
+    Err(refusal(
+        ErrorReason::WrongCluster,
+        format!(
+            "this client has used the cluster with identity {pinned}, and this one was restored or formed anew. It may have lost the \
+             idempotency key, and would run the request a second time; nothing was started. Check in the participants' data which of \
+             the application's open requests have taken effect, then restart it: docs/operations/recovery.md"
+        ),
+    ))
+}
+
 /// Refuses a coordinator's call to a participant that belongs to another cluster.
 ///
 /// # Errors

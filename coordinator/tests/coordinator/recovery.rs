@@ -181,6 +181,20 @@ async fn a_restore_keeps_all_commits_acknowledged_before_the_backup() {
         assert!(is_committed(&mut client, transaction).await, "{transaction}");
     }
 
+    // The backup lacks later keys, so a client that has pinned the lost cluster must not repeat one.
+    let keyed = v1::SubmitRequest {
+        idempotency_key: "after the backup".to_owned(),
+        identity: identity.clone(),
+        ..submit_request(new_transaction(), &[(&bank, "debit")])
+    };
+    let refused = until_known(async || client.submit(keyed.clone()).await).await;
+    let refused = refused.unwrap_err();
+    assert_eq!(
+        unanimo_proto::reason_of(&refused),
+        Some(unanimo_proto::ErrorReason::WrongCluster),
+        "{refused}"
+    );
+
     // A participant of the lost cluster gets the new cluster's identity in the reply.
     let registered = until_known(async || {
         let mut register = Request::new(v1::RegisterRequest {

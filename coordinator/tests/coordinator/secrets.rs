@@ -42,6 +42,7 @@ async fn no_log_error_or_metric_shows_a_key_or_an_operation() {
     };
     let submit = v1::SubmitRequest {
         idempotency_key: String::new(),
+        identity: String::new(),
         cluster: "demo".to_owned(),
         transaction: new_transaction().to_string(),
         branches: vec![branch],

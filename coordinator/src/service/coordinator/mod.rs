@@ -12,8 +12,10 @@ use futures::StreamExt as _;
 use tokio_util::sync::CancellationToken;
 use tonic::{Extensions, Request, Response, Status, Streaming};
 use unanimo_core::access;
+use unanimo_core::table::Level;
 use unanimo_core::{Address, AddressError, ClusterId, Decision, IdempotencyKey, Members, TransactionId};
 use unanimo_proto::exchange::{Answers, Initiators, answer_initiators};
+use unanimo_proto::identity::check_pinned;
 use unanimo_proto::v1::{self, coordinator_server::Coordinator};
 use unanimo_proto::{
     ErrorReason, MalformedMessage, Outcome, RegisterMessage, check_cluster, known_members, members_from_wire,
@@ -76,6 +78,15 @@ impl CoordinatorService {
         Ok(Self { context })
     }
 
+    /// The identity that replies name.
+    fn identity_to_pin(&self) -> String {
+        let settings = self
+            .driver
+            .settings()
+            .filter(|settings| settings.level >= Level::PINNING);
+        settings.map_or(String::new(), |settings| settings.identity.to_string())
+    }
+
     /// Runs a transaction with the operations of its branches.
     async fn decide(
         &self,
@@ -128,6 +139,7 @@ impl Coordinator for CoordinatorService {
                 let submit = async |mut leader: LeaderClient, request| leader.submit(request).await;
                 return self.forwarder.forward(request, submit).await;
             }
+            check_pinned(self.driver.settings(), &message.identity)?;
             let (_, caller, message) = request.into_parts();
             let timeout = self.driver.limits().voting_timeout(message.voting_timeout_ms);
             let (transaction, decision) = self
@@ -135,6 +147,7 @@ impl Coordinator for CoordinatorService {
                 .await?;
             Ok(Response::new(v1::SubmitReply {
                 cluster: self.cluster.as_str().into(),
+                identity: self.identity_to_pin(),
                 transaction: transaction.into(),
                 outcome: outcome_to_wire(decision),
                 voting_timeout_ms: whole_milliseconds(timeout),
@@ -154,6 +167,7 @@ impl Coordinator for CoordinatorService {
             let transaction = TransactionId::new(time, self.ids.random());
             Ok(Response::new(v1::BeginReply {
                 cluster: self.cluster.as_str().into(),
+                identity: self.identity_to_pin(),
                 transaction: transaction.into(),
                 level: self.driver.settings().map_or(0, |settings| settings.level.0),
             }))
@@ -183,6 +197,7 @@ impl Coordinator for CoordinatorService {
                 .await?;
             Ok(Response::new(v1::CommitTransactionReply {
                 cluster: self.cluster.as_str().into(),
+                identity: self.identity_to_pin(),
                 transaction: transaction.into(),
                 outcome: outcome_to_wire(decision),
                 voting_timeout_ms: whole_milliseconds(timeout),
@@ -211,6 +226,7 @@ impl Coordinator for CoordinatorService {
             let decision = self.driver.abort(transaction, members).await?;
             Ok(Response::new(v1::AbortTransactionReply {
                 cluster: self.cluster.as_str().into(),
+                identity: self.identity_to_pin(),
                 transaction: transaction.into(),
                 outcome: outcome_to_wire(decision),
             }))
@@ -236,6 +252,7 @@ impl Coordinator for CoordinatorService {
             };
             Ok(Response::new(v1::GetOutcomeReply {
                 cluster: self.cluster.as_str().into(),
+                identity: self.identity_to_pin(),
                 transaction: transaction.into(),
                 known: Some(known),
             }))

@@ -537,6 +537,7 @@ pub(crate) fn submit_request(
         operation: operation.as_bytes().to_vec().into(),
     };
     v1::SubmitRequest {
+        identity: String::new(),
         idempotency_key: String::new(),
         cluster: "test".to_owned(),
         transaction: transaction.to_string(),

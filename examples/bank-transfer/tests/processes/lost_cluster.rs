@@ -176,9 +176,9 @@ async fn a_paid_invoice_is_not_paid_again_after_the_cluster_has_lost_its_data() 
         .expect("the error does not name the accept-participants command");
     let lost: ClusterIdentity = rest[..32].parse().unwrap();
 
-    // A client with the identity of the old cluster is refused, too.
-    let assert_refused = async |client: Client| {
-        let refused = pay(&client.with_identity(lost), INVOICE).await.unwrap_err();
+    // A client that has used the old cluster, or has its identity, is refused, too.
+    let assert_refused = async |client: &Client| {
+        let refused = pay(client, INVOICE).await.unwrap_err();
         let is_wrong_cluster = matches!(
             &refused,
             SubmitError::Refused {
@@ -188,14 +188,20 @@ async fn a_paid_invoice_is_not_paid_again_after_the_cluster_has_lost_its_data() 
         );
         assert!(is_wrong_cluster, "{refused}");
     };
-    assert_refused(client).await;
+    let connect = || Client::connect("shop".parse().unwrap(), [address.as_str()]).unwrap();
+    assert_refused(&client).await;
+    assert_refused(&connect().with_identity(lost)).await;
     assert_eq!(payments(&bank), 1, "the invoice must be paid exactly once");
 
     // The data is lost permanently, and an operator confirms it.
     let operator = Operator::of(&address).unwrap();
     operator.accept_participants(lost.to_string()).await.unwrap();
     let service = Service::start(&address, &service_data, bank.clone()).await;
-    let client = Client::connect("shop".parse().unwrap(), [address.as_str()]).unwrap();
+    assert_refused(&client).await;
+    // Only keys are refused, and a later reply does not move the pin.
+    client.outcome(client.new_transaction(), TIMEOUT).await.unwrap();
+    assert_refused(&client).await;
+    let client = connect();
     // The new cluster has no record of the invoice.
     pay(&client, INVOICE).await.unwrap();
     until_paid(&bank, 2).await;
@@ -206,7 +212,7 @@ async fn a_paid_invoice_is_not_paid_again_after_the_cluster_has_lost_its_data() 
     assert_eq!(decision, Decision::Commit);
     until_paid(&bank, 3).await;
     // The cluster checks the identity even if the client's stream is already open.
-    assert_refused(client).await;
+    assert_refused(&client.with_identity(lost)).await;
     service.stop().await;
     coordinator.stop().await;
 }

@@ -292,6 +292,7 @@ impl Coordinator for CoordinatorService {
         let mut state = self.0.lock().unwrap();
         state.begun += 1;
         Ok(Response::new(v1::BeginReply {
+            identity: String::new(),
             cluster: CLUSTER.to_owned(),
             transaction: super::transaction(state.begun).to_string(),
             level: state.level.unwrap_or(Level::HIGHEST).0,
@@ -305,6 +306,7 @@ impl Coordinator for CoordinatorService {
         let request = request.into_inner();
         self.0.lock().unwrap().commits.push(request.clone());
         Ok(Response::new(v1::CommitTransactionReply {
+            identity: String::new(),
             voting_timeout_ms: 0,
             cluster: CLUSTER.to_owned(),
             transaction: request.transaction,
@@ -323,6 +325,7 @@ impl Coordinator for CoordinatorService {
             return Err(refusal(ErrorReason::Malformed, "scripted refusal"));
         }
         Ok(Response::new(v1::AbortTransactionReply {
+            identity: String::new(),
             cluster: CLUSTER.to_owned(),
             transaction: request.transaction,
             outcome: Some(Outcome(Decision::Abort(AbortReason::Requested)).into()),
