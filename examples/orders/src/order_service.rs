@@ -49,9 +49,7 @@ async fn record(sql: &mut PgConnection, order: Order) -> Result<Vote, BoxError> 
 /// Runs the service at this address until an error stops it. All state is in the database, so several of these processes may run.
 pub async fn run(database: &str, address: &str, coordinators: Vec<String>) -> Result<(), BoxError> {
     let (cluster, name) = ("shop".parse()?, "orders".parse()?);
-    let mut options = ParticipantOptions::without_folder(cluster, name, address, coordinators);
-    // At most the server's `max_prepared_transactions`.
-    options.in_flight = 100;
+    let options = ParticipantOptions::without_folder(cluster, name, address, coordinators);
 
     let orders = Postgres::connect(database, &options).await?.operation(record);
     let listener = TcpListener::bind(address).await?;

@@ -49,13 +49,14 @@ impl Driver for Sqlx {
         if config.get_channel_binding() == ChannelBinding::Require && !is_verified {
             return Err("sqlx does not support channel binding: add sslmode=verify-full, or remove channel_binding=require".into());
         }
-        // The library's own connections ignore `PGOPTIONS`, so they would not use the same tables as sqlx. The server accepts a setting's
-        // name in any case, and with hyphens.
+        // sqlx adds `PGOPTIONS` to the `options` of the connection string, whereas these replace it on the library's own connections, which
+        // would then use other tables. The server accepts a setting's name in any case, and with hyphens.
         let options = std::env::var("PGOPTIONS").unwrap_or_default();
-        if options
-            .to_ascii_lowercase()
-            .replace('-', "_")
-            .contains("search_path")
+        if !config.get_options().unwrap_or_default().contains(&options)
+            && options
+                .to_ascii_lowercase()
+                .replace('-', "_")
+                .contains("search_path")
         {
             return Err("only some connections would use the search_path in PGOPTIONS: move it to `options` in the connection string".into());
         }
@@ -64,8 +65,9 @@ impl Driver for Sqlx {
         let roots = read_root_pem(trust.as_ref()).await?;
         let key_pair = read_key_pair(self.client_certificate.as_ref()).await?;
         let with_files = |mut options: PgConnectOptions| {
-            if let Some(roots) = &roots {
-                options = options.ssl_root_cert_from_pem(roots.clone());
+            // An empty list replaces `PGSSLROOTCERT`, whose value `system` sqlx would take for a file.
+            if is_verified {
+                options = options.ssl_root_cert_from_pem(roots.clone().unwrap_or_default());
             }
             if let Some(pair) = &key_pair {
                 options = options

@@ -1,12 +1,16 @@
 //! Limits of the server that all processes of a participant share. If they are too low, votes are No with the reason "busy" under load.
 
 use crate::WrongSetting;
+use crate::options::{DEFAULT_POOLS, PostgresOptions};
 
 /// The setting that limits prepared transactions. A service with reservations does not need it.
 pub(crate) const SLOTS: &str = "max_prepared_transactions";
 
 /// Connections of a process in addition to its pools: one for journal records, and one for heartbeats.
 const EXTRA_CONNECTIONS: usize = 2;
+
+/// The recommended slots for each connection of operations. A prepared transaction frees its connection, and keeps its slot.
+const SLOTS_PER_CONNECTION: usize = 8;
 
 /// The server's limits.
 #[derive(Clone, Debug)]
@@ -34,10 +38,12 @@ pub(crate) struct ProcessDemand {
 }
 
 impl ProcessDemand {
-    pub(crate) fn new(in_flight: usize, connections: usize) -> Self {
+    /// Each connection for operations should find a slot. Beyond that the server's slots limit the transactions in doubt, and further votes
+    /// are a retryable No.
+    pub(crate) fn new(options: &PostgresOptions) -> Self {
         Self {
-            slots: in_flight,
-            connections: connections + EXTRA_CONNECTIONS,
+            slots: options.in_flight.min(options.connections),
+            connections: options.connections + options.finishing_connections + EXTRA_CONNECTIONS,
         }
     }
 
@@ -51,6 +57,32 @@ impl ProcessDemand {
 }
 
 impl Limits {
+    /// Shrinks the default pools if the server would not admit them, so that two processes fit, as during a deployment. Counts the second
+    /// pool of reservations, because the service has not chosen its kind of promises yet.
+    pub(crate) fn fit_default_pools(&self, options: &mut PostgresOptions) {
+        let of_server = self
+            .connections
+            .map(|limit| limit.saturating_sub(self.reserved_connections));
+        let own_limits = self.connection_limits.iter().map(|limit| limit.connections);
+        let (Some(available), (operations, finishing)) = (own_limits.chain(of_server).min(), DEFAULT_POOLS)
+        else {
+            return;
+        };
+        let are_defaults = (options.connections, options.finishing_connections) == DEFAULT_POOLS;
+        if are_defaults && available < operations + 2 * finishing + EXTRA_CONNECTIONS {
+            let for_pools = (available / 2).saturating_sub(EXTRA_CONNECTIONS);
+            options.finishing_connections = (for_pools / 4).max(1);
+            options.connections = for_pools.saturating_sub(2 * options.finishing_connections).max(1);
+            let (connections, finishing_connections) = (options.connections, options.finishing_connections);
+            tracing::info!(
+                available,
+                connections,
+                finishing_connections,
+                "pools sized for the server's connection limit"
+            );
+        }
+    }
+
     /// The settings that are too low for this number of processes.
     pub(crate) fn too_low(&self, demand: ProcessDemand, processes: usize) -> Vec<WrongSetting> {
         let (subject, times) = match processes {
@@ -64,9 +96,10 @@ impl Limits {
         let mut too_low = Vec::new();
         if self.slots < slots {
             let remedy = format!(
-                "every prepared transaction needs a slot, and {subject} may need {slots}. Run `alter system set \
-                 max_prepared_transactions = {slots}`{times} and restart the server (standbys first), or lower \
-                 ParticipantOptions::in_flight, or use Postgres::reservation, which uses no prepared transactions"
+                "every prepared transaction needs a slot, and {subject} may prepare {slots} at once. Run `alter system set \
+                 max_prepared_transactions = {}`{times} and restart the server (standbys first), or use Postgres::reservation, \
+                 which uses no prepared transactions",
+                SLOTS_PER_CONNECTION * slots
             );
             too_low.push(WrongSetting {
                 name: SLOTS,
@@ -120,7 +153,10 @@ mod tests {
             reserved_connections: 3,
             connection_limits: Vec::new(),
         };
-        let demand = ProcessDemand::new(200, 30);
+        let demand = ProcessDemand {
+            slots: 200,
+            connections: 32,
+        };
         let wrong = |limits: &Limits, processes| -> Vec<String> {
             let too_low = limits.too_low(demand, processes).into_iter();
             too_low.map(|setting| setting.to_string()).collect()
@@ -128,7 +164,7 @@ mod tests {
         assert!(wrong(&limits, 1).is_empty() && wrong(&limits, 2).is_empty());
         let [slots, connections] = wrong(&limits, 4).try_into().unwrap();
         assert!(slots.starts_with("max_prepared_transactions is 400"), "{slots}");
-        assert!(slots.contains("max_prepared_transactions = 800`"), "{slots}");
+        assert!(slots.contains("max_prepared_transactions = 6400`"), "{slots}");
         assert!(
             connections.starts_with("max_connections is 100: the 4 processes"),
             "{connections}"

@@ -60,7 +60,7 @@ impl<D: Driver> PostgresManager<D> {
     ///
     /// # Errors
     ///
-    /// [`ConnectError`] has the remedy for each wrong setting. A value of `max_prepared_transactions` that is too low is an error only
+    /// [`ConnectError`] has the remedy for each wrong setting. `max_prepared_transactions = 0` is an error only
     /// when the participant starts, because [`reservation`](Self::reservation) does not need the setting.
     pub async fn connect(
         url: impl Into<String>,
@@ -88,14 +88,13 @@ impl<D: Driver> PostgresManager<D> {
         let mut config = settings.config.clone();
         config.application_name(names.application());
         let mut target = Target::new(config, options.role.clone(), options.password_file.clone());
+        target.passfile.clone_from(&settings.passfile);
         let own_driver = create_driver::<TokioPostgres>(&settings)?;
         let first = target.connect_first(&own_driver).await?;
         if target.is_pooled {
             with_setup_timeout(check_pooler(&first.connection, options.role.as_deref())).await??;
         }
-        let connections = options.connections + options.finishing_connections;
-        let demand = ProcessDemand::new(options.in_flight, connections);
-        let checked = with_setup_timeout(check(&first.connection, demand, options.shares_journal)).await??;
+        let checked = with_setup_timeout(check(&first.connection, &mut options)).await??;
         if options.shares_journal {
             names.row_key = with_setup_timeout(check_row_key(&first.connection)).await??;
         }
@@ -116,7 +115,7 @@ impl<D: Driver> PostgresManager<D> {
         let start = StartCheck::new(
             Arc::clone(&server),
             checked,
-            demand,
+            ProcessDemand::new(&options),
             options.finishing_connections,
         );
         Ok(Self {

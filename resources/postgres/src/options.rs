@@ -6,12 +6,15 @@ use std::time::Duration;
 
 use unanimo_participant::{ClusterId, ParticipantId, ParticipantOptions};
 
+/// The defaults of `connections` and `finishing_connections`.
+pub(crate) const DEFAULT_POOLS: (usize, usize) = (16, 8);
+
 /// Settings for the database of a participant. Start from [`PostgresOptions::new`] and change fields.
 #[derive(Clone)]
 pub struct PostgresOptions {
     /// The connection string, as libpq takes it: `postgres://user:password@host:port/database?sslmode=…`, or
-    /// `host=… user=…`. Settings that `tokio-postgres` lacks are refused, such as `sslpassword`, `gssencmode` and
-    /// `client_encoding`.
+    /// `host=… user=…`. What it leaves out comes from the `service` that it names, from variables such as `PGHOST`, `PGPASSWORD` and
+    /// `PGSSLMODE`, and from `~/.pgpass` and `~/.postgresql/`. A setting that the library cannot honour, such as `sslcrl`, is refused.
     ///
     /// A server on another machine needs a certificate for its host name (`sslmode=verify-full`), from an issuer that the operating
     /// system trusts, or one in the file `sslrootcert`, which is read for each new connection. The other values of `sslmode` have the same
@@ -25,14 +28,14 @@ pub struct PostgresOptions {
     pub cluster: ClusterId,
     /// The name of the participant.
     pub participant: ParticipantId,
-    /// The participant's [`in_flight`](ParticipantOptions::in_flight). The server's `max_prepared_transactions` has to be at least as
-    /// high, unless the service uses reservations.
+    /// The participant's [`in_flight`](ParticipantOptions::in_flight). It may exceed the server's `max_prepared_transactions`:
+    /// while all of those slots are taken, votes are a retryable No.
     pub in_flight: usize,
     /// Whether the participant has no data folder ([`without_folder`](ParticipantOptions::without_folder)). If so, its journal is in the
     /// database, and several processes may serve it.
     pub shares_journal: bool,
     /// Maximum connections for operations. An interactive transaction occupies a connection from its first operation to its vote. Default
-    /// 16.
+    /// 16. If this field and `finishing_connections` have their defaults, they shrink to fit a low connection limit of the server.
     pub connections: usize,
     /// Maximum connections for commits, aborts and recovery, which operations never use. The server's group commit combines the forced
     /// writes of several connections. A service with reservations has a second pool of this size, to confirm and cancel reservations.
@@ -69,8 +72,8 @@ impl PostgresOptions {
             participant: participant.name.clone(),
             in_flight: participant.in_flight,
             shares_journal: !participant.has_folder(),
-            connections: 16,
-            finishing_connections: 8,
+            connections: DEFAULT_POOLS.0,
+            finishing_connections: DEFAULT_POOLS.1,
             lock_timeout: Duration::from_millis(500),
             operation_timeout: Duration::from_secs(10),
             idle_timeout: participant

@@ -28,6 +28,8 @@ mod holds;
 mod interactive;
 #[path = "../../../postgres/tests/postgres/interruptions.rs"]
 mod interruptions;
+#[path = "../../../postgres/tests/postgres/like_psql.rs"]
+mod like_psql;
 #[path = "../../../postgres/tests/postgres/logins.rs"]
 mod logins;
 #[path = "../../../postgres/tests/postgres/migrations.rs"]

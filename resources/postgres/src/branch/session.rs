@@ -27,6 +27,11 @@ const FOREIGN: &str =
 const END_UNCHANGED: &str = "select 1 from pg_foreign_table where (ftrelid in (select relation from pg_locks \
                              where pid = pg_backend_pid() and mode <> 'AccessShareLock')) is true; rollback";
 
+/// Whether the SQL transaction needs `PREPARE TRANSACTION`: it has an id, or it may have a notification, which the server then refuses. The
+/// server reveals a pending notification in no other way, and preparing every reader would cost it two forced writes.
+const MAY_HAVE_EFFECTS: &str = "pg_current_xact_id_if_assigned() is not null \
+     or exists (select from pg_prepared_statements where statement ~* '[[:<:]](pg_)?notify[[:>:]]')";
+
 /// Fires deferred triggers. Precedes a reset, because they need the service's role and `search_path`.
 const FIRE_TRIGGERS: &str = "set constraints all immediate";
 
@@ -175,14 +180,13 @@ impl<D: Driver> Session<D> {
         let (connection, transaction) = (&mut self.lease.connection, self.transaction);
         // Saves a round trip if the driver knows that the operation has changed rows.
         if !D::has_written(connection) {
-            let check =
-                format!("select current_setting('{SETTING}', true), pg_current_xact_id_if_assigned()");
+            let check = format!("select current_setting('{SETTING}', true), {MAY_HAVE_EFFECTS}");
             let columns = D::run(connection, &check).await.map_err(explain_error::<D>)?;
             let column = |index: usize| columns.get(index).map_or("", String::as_str);
             if column(0) != transaction.to_string() {
                 return Err(Failure::Refused(ENDED.to_owned()));
             }
-            if column(1).is_empty() {
+            if column(1) != "t" {
                 let foreign = D::run(connection, END_UNCHANGED).await;
                 if !foreign.map_err(Failure::of::<D>)?.is_empty() {
                     return Err(Failure::Refused(FOREIGN.to_owned()));

@@ -9,6 +9,7 @@ use crate::connections::connection::{Connection, column};
 use crate::connections::failure::has_code;
 use crate::limits::{ConnectionLimit, Limits, ProcessDemand, SLOTS};
 use crate::names::identifier;
+use crate::options::PostgresOptions;
 use crate::row_key::{ADD_BUCKETS, HAS_BUCKETS, RowKey};
 
 /// The first version with `pg_current_xact_id_if_assigned`.
@@ -19,16 +20,15 @@ pub(super) const TIMELINE: &str = "left(pg_walfile_name(pg_current_wal_lsn()), 8
 
 /// The results of the checks, for a server that can store promises durably.
 pub(crate) struct CheckedServer {
-    /// Set if the server has too few slots for prepared transactions. A service with reservations needs no slots.
-    pub(crate) too_few_slots: Option<WrongSetting>,
+    /// Set if the server has no slots for prepared transactions. A service with reservations needs no slots.
+    pub(crate) no_slots: Option<WrongSetting>,
     pub(crate) limits: Limits,
 }
 
-/// Checks the server, and creates the tables that are missing.
+/// Checks the server, fits the default pools to it, and creates the tables that are missing.
 pub(crate) async fn check(
     connection: &Connection,
-    demand: ProcessDemand,
-    shares_journal: bool,
+    options: &mut PostgresOptions,
 ) -> Result<CheckedServer, ServerError> {
     let query = "select current_setting('server_version_num'), current_setting('max_prepared_transactions'), \
                  current_setting('synchronous_commit'), pg_is_in_recovery(), current_setting('fsync'), \
@@ -47,7 +47,9 @@ pub(crate) async fn check(
         reserved_connections: number(8) + number(10),
         connection_limits: connection_limits(connection).await?,
     };
-    let mut wrong = limits.too_low(demand, 1);
+    limits.fit_default_pools(options);
+    let mut wrong = limits.too_low(ProcessDemand::new(options), 1);
+    wrong.retain(|setting| setting.name != SLOTS || limits.slots == 0);
     let mut add = |name, value, remedy| wrong.push(WrongSetting { name, value, remedy });
     if number(0) < MIN_VERSION {
         add(
@@ -83,12 +85,12 @@ pub(crate) async fn check(
             set fsync = on` and `select pg_reload_conf()`"
         );
     }
-    if !shares_journal {
+    if !options.shares_journal {
         check_timeline(connection).await?;
     }
-    create_all(connection, shares_journal).await?;
+    create_all(connection, options.shares_journal).await?;
     Ok(CheckedServer {
-        too_few_slots: wrong.pop(),
+        no_slots: wrong.pop(),
         limits,
     })
 }

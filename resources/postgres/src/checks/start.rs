@@ -64,7 +64,7 @@ impl StartCheck {
     /// Makes the participant store its promises as prepared transactions. Idempotent.
     pub(crate) async fn start_preparing(&self) -> Result<(), ResourceError> {
         let started = self.promises.get_or_try_init(|| async {
-            if let Some(setting) = &self.checked.too_few_slots {
+            if let Some(setting) = &self.checked.no_slots {
                 return Err(ResourceError::failed(ServerError::Settings(vec![setting.clone()])));
             }
             let exists = self.server.rows(table::IS_READABLE).await?;
@@ -75,6 +75,7 @@ impl StartCheck {
                      a switch also needs a new participant name",
                 ));
             }
+            self.check_limits(1);
             Ok(PromiseKind::Prepared)
         });
         started.await.map(drop)

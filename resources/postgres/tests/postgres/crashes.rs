@@ -21,7 +21,7 @@ async fn a_killed_server_keeps_its_promises() {
     let remedy = "max_prepared_transactions is 0: every prepared transaction needs a slot";
     assert!(error.contains(remedy), "{error}");
     assert!(
-        error.contains("alter system set max_prepared_transactions = 20"),
+        error.contains("alter system set max_prepared_transactions = 128"),
         "{error}"
     );
 

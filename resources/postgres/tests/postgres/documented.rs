@@ -30,9 +30,8 @@ struct Order {
 async fn program(environment: Environment) -> Result<(), Box<dyn std::error::Error>> {
     let coordinators = environment.coordinators;
     let address = environment.address.clone();
-    let mut options =
+    let options =
         ParticipantOptions::without_folder("shop".parse()?, "orders".parse()?, address, coordinators);
-    options.in_flight = 200;
 
     let url = environment.url;
     let orders = Postgres::connect(url, &options)

@@ -222,16 +222,29 @@ async fn errors_are_classified_behind_a_transparent_wrapper() {
 async fn an_operation_without_writes_votes_read_only() {
     let world = World::new("only_reads").await;
     let postgres = world.start().await;
-    for read in ["select * from seats", "select pg_notify('seats', '')"] {
-        let read = Script::new(&[read]).bytes();
-        assert_eq!(vote(&postgres, 1, read).await, Preparation::ReadOnly);
-    }
+    let read = Script::new(&["select * from seats"]).bytes();
+    assert_eq!(vote(&postgres, 1, read).await, Preparation::ReadOnly);
     let lock = Script::new(&["insert into seats values (1, 'a')", "savepoint s"]).bytes();
     let redo = yes(&postgres, 2, lock).await;
     postgres.commit(transaction(2), redo).await.unwrap();
     // A transaction that has only locked rows is also prepared, so that they stay locked.
     let lock = Script::new(&["select * from seats for update"]).bytes();
     yes(&postgres, 3, lock).await;
+}
+
+#[tokio::test]
+async fn an_operation_that_only_notifies_is_a_no() {
+    let postgres = World::new("only_notifies").await.start().await;
+    let reason = no(
+        &postgres,
+        1,
+        Script::new(&["select pg_notify('seats', '')"]).bytes(),
+    )
+    .await;
+    assert!(
+        reason.contains("NOTIFY") && !reason.starts_with("busy:"),
+        "{reason}"
+    );
 }
 
 /// A write to a foreign table assigns no transaction id at the local server.

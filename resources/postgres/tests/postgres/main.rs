@@ -15,6 +15,7 @@ mod guards;
 mod holds;
 mod interactive;
 mod interruptions;
+mod like_psql;
 mod logins;
 mod pooler;
 mod reservations;

@@ -14,7 +14,7 @@ use crate::log;
 use crate::pooler::Pooler;
 use crate::reservations::take_lamp;
 use crate::support::{
-    CONNECTIONS, Plans, SLOTS, Script, TIMEOUT, World, commit, connect, fresh_folder, server_url, take_seat,
+    CONNECTIONS, Plans, Script, TIMEOUT, World, commit, connect, fresh_folder, no, server_url, take_seat,
     transaction, yes,
 };
 
@@ -51,28 +51,43 @@ async fn wrong_settings_are_reported_with_their_remedies() {
     let mut options = world.options();
     let wrong = "-csynchronous_commit%3Doff%20-cdefault_transaction_read_only%3Don%20-c";
     options.url = options.url.replace("-c", wrong);
-    (options.in_flight, options.connections) = (SLOTS + 1, CONNECTIONS);
+    options.connections = CONNECTIONS;
     let error = connect_error(options).await;
     let ConnectError::Server(ServerError::Settings(wrong)) = &error else {
         panic!("{error}");
     };
     let names: Vec<_> = wrong.iter().map(|wrong| wrong.name).collect();
     let expected = [
-        "max_prepared_transactions",
         "max_connections",
         "synchronous_commit",
         "default_transaction_read_only",
     ];
     assert_eq!(names, expected);
     let error = error.to_string();
-    assert!(
-        error.contains("or lower ParticipantOptions::in_flight"),
-        "{error}"
-    );
+    assert!(error.contains("or lower PostgresOptions::connections"), "{error}");
     assert!(
         error.contains("alter role \"postgres\" set synchronous_commit = on"),
         "{error}"
     );
+}
+
+#[tokio::test]
+async fn default_options_follow_a_small_server() {
+    let settings = [("max_prepared_transactions", "2"), ("max_connections", "23")];
+    let server = PostgresServer::start(&fresh_folder(), &settings).unwrap();
+    let world = World::at(&server.url("postgres"), "small_server").await;
+    let mut options = world.options();
+    options.in_flight = 4096;
+    let postgres = world.start_with(options).await;
+    let redo = yes(&postgres, 1, take_seat(1)).await;
+    yes(&postgres, 2, take_seat(2)).await;
+    let reason = no(&postgres, 3, take_seat(3)).await;
+    assert!(
+        reason.starts_with("busy:") && reason.contains("prepared transactions"),
+        "{reason}"
+    );
+    commit(&postgres, 1, redo).await;
+    yes(&postgres, 4, take_seat(3)).await;
 }
 
 #[tokio::test]
@@ -82,8 +97,9 @@ async fn a_low_connection_limit_of_the_role_is_reported() {
     world.client.batch_execute(role).await.unwrap();
     let mut options = world.options();
     options.url = options.url.replace("postgres@", "low_limit@");
+    options.connections = 20;
     let error = connect_error(options.clone()).await.to_string();
-    let remedy = "alter role low_limit connection limit 52";
+    let remedy = "alter role low_limit connection limit 60";
     assert!(error.contains(remedy), "{error}");
     world.client.batch_execute(remedy).await.unwrap();
     Postgres::connect_with(options).await.unwrap();

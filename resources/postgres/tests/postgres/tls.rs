@@ -176,8 +176,14 @@ async fn a_certificate_that_only_libpq_accepts_names_the_remedy() {
     let world = World::at(&server.url("postgres"), "old_certificate").await;
     let file = |name| server.folder().join(name).display().to_string();
     let own_root = format!("verify-full&sslrootcert={}", file("authority.crt"));
+    let own_version1 = format!("verify-full&sslrootcert={}", file("version1.crt"));
+    // sqlx has its own TLS, which reads the certificate even if it checks nothing.
+    let refusing = match env!("CARGO_PKG_NAME") {
+        "unanimo-postgres" => &own_version1,
+        _ => "require",
+    };
     for (certificate, mode, kind) in [
-        ("version1.crt", "require", "an X.509 version 1 certificate"),
+        ("version1.crt", refusing, "an X.509 version 1 certificate"),
         ("authority.crt", &own_root, "a CA certificate"),
     ] {
         let certificate = file(certificate);

@@ -1,29 +1,53 @@
-//! Parses connection strings like libpq, but the default `sslmode` is `verify-full`, or `disable` if all hosts are local and there is
-//! no `sslcert`. `tokio-postgres` does most of the parsing, but lacks the TLS settings for certificates.
+//! Turns a connection string into the configuration of a driver. It means what it means to libpq, with the same environment variables and
+//! files, but the default `sslmode` is `verify-full`, or `disable` if all hosts are local and there is no `sslcert`.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
-use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, percent_encode};
+use percent_encoding::{NON_ALPHANUMERIC, percent_encode};
 use thiserror::Error;
 use tokio_postgres::Config;
 use tokio_postgres::config::{Host, SslMode};
 use unanimo_core::error_chain;
 use unanimo_dial::{ClientCertificate, ClientCertificateError};
 
+use super::libpq_settings::{Environment, LibpqSettings, in_home};
+
+/// The folders in which libpq looks for the server's socket if no host is named: that of Linux distributions, and PostgreSQL's own.
+pub(super) const SOCKET_FOLDERS: [&str; 2] = ["/var/run/postgresql", "/tmp"];
+
 /// A connection string that cannot be used.
 #[derive(Debug, Error)]
 pub enum UrlError {
     /// The string is malformed, or has an unknown setting.
-    #[error("cannot parse the connection string: {}", error_chain(.0))]
+    #[error("cannot parse the connection string, or a PG… variable: {}", error_chain(.0))]
     Malformed(#[from] tokio_postgres::Error),
     /// The string is a URL with another scheme, or with text before its scheme.
     #[error(
         "the connection string begins with neither postgres:// nor postgresql://; remove any quotes, spaces or driver name"
     )]
     Scheme,
+    /// A setting has no `=`, or its quote is not closed.
+    #[error(
+        "cannot parse the connection string: each setting needs the form name=value, and each quote its end"
+    )]
+    MissingValue,
+    /// libpq has this setting, but this library cannot honour it.
+    #[error("the setting {setting} is not supported with this value; remove it: {remedy}")]
+    Unsupported {
+        /// The name of the setting, and of its environment variable.
+        setting: String,
+        /// What to use instead.
+        remedy: &'static str,
+    },
+    /// No service file has the service that `service` or `PGSERVICE` names.
+    #[error("no section [{name}] in PGSERVICEFILE, ~/.pg_service.conf or PGSYSCONFDIR/pg_service.conf")]
+    Service {
+        /// The name of the service.
+        name: String,
+    },
     /// `sslmode` has an unknown value.
     #[error(
-        "sslmode={value} in the connection string is not one of disable, allow, prefer, require, verify-ca, verify-full"
+        "sslmode={value} in the connection string or PGSSLMODE is not one of disable, allow, prefer, require, verify-ca, verify-full"
     )]
     SslMode {
         /// What the connection string gives for `sslmode`.
@@ -31,7 +55,7 @@ pub enum UrlError {
     },
     /// The string trusts the system's CAs without a host name check, although an attacker can get a certificate from them.
     #[error(
-        "sslmode={value} in the connection string is too weak for the system's CA certificates: use sslmode=verify-full, or name \
+        "sslmode={value} in the connection string or PGSSLMODE is too weak for the system's CA certificates: use sslmode=verify-full, or name \
          a CA file in sslrootcert"
     )]
     WeakSslMode {
@@ -71,40 +95,46 @@ pub struct ConnectionString {
     pub trust: Option<Trust>,
     /// None without TLS.
     pub client_certificate: Option<ClientCertificate>,
+    /// libpq's password file, which need not exist.
+    pub passfile: Option<PathBuf>,
 }
 
 impl ConnectionString {
     pub fn parse(text: &str) -> Result<Self, UrlError> {
-        let (rest, settings) = match text.split_once("://") {
-            Some(("postgres" | "postgresql", _)) => split_url(text),
-            // The parser of pairs would quote the URL, with its password, as an unknown setting.
-            Some((scheme, _)) if !scheme.contains('=') => return Err(UrlError::Scheme),
-            _ => split_pairs(text),
+        Self::parse_in(text, &|name| {
+            std::env::var(name).ok().filter(|value| !value.is_empty())
+        })
+    }
+
+    fn parse_in(text: &str, environment: Environment<'_>) -> Result<Self, UrlError> {
+        let mut settings = LibpqSettings::collect(text, environment)?;
+        let [sslmode, file, certificate, key, passfile] =
+            ["sslmode", "sslrootcert", "sslcert", "sslkey", "passfile"].map(|name| settings.take(name));
+        let mut config = to_config(settings)?;
+        let default_file = |name| {
+            let file = in_home(environment, ".postgresql")?.join(name);
+            file.to_str().filter(|_| file.exists()).map(str::to_owned)
         };
-        let mut config: Config = rest.parse()?;
-        // `tokio-postgres` takes the TLS server name only from `host`.
-        if config.get_hosts().is_empty() {
-            for address in config.get_hostaddrs().to_vec() {
-                config.host(address.to_string());
-            }
-        }
-        let value = |name| {
-            let mut named = settings.iter().rev().filter(|(key, _)| key == name);
-            named.next().map(|(_, value)| value.as_str())
-        };
-        let file = value("sslrootcert").filter(|file| !file.is_empty());
+        // Without `sslmode` libpq would not verify the server, so its default file may be meant for another one.
+        let file = file.or_else(|| sslmode.as_ref().and_then(|_| default_file("root.crt")));
+        let file = file.as_deref();
         let roots = match file {
             None | Some("system") => Roots::System,
             Some(file) => Roots::File(file.into()),
         };
-        let client_certificate = ClientCertificate::from_settings(value("sslcert"), value("sslkey"))?;
+        let has_certificate = certificate.is_some();
+        let (certificate, key) = match (certificate, default_file("postgresql.crt")) {
+            (None, default @ Some(_)) => (default, key.or_else(|| default_file("postgresql.key"))),
+            (certificate, _) => (certificate, key),
+        };
+        let client_certificate = ClientCertificate::from_settings(certificate.as_deref(), key.as_deref())?;
         // Unix sockets do not use TLS. An address in `hostaddr` replaces the host.
         let is_unix = |host: &Host| matches!(host, Host::Unix(_));
         let is_socket = config.get_hostaddrs().is_empty() && config.get_hosts().iter().all(is_unix);
-        let (mode, trust) = match value("sslmode") {
+        let (mode, trust) = match sslmode.as_deref() {
             _ if is_socket => (SslMode::Disable, None),
             // Other machines cannot read the traffic of the loopback interface.
-            None if is_local(&config) && client_certificate.is_none() => (SslMode::Disable, None),
+            None if is_local(&config) && !has_certificate => (SslMode::Disable, None),
             None | Some("verify-full") => (SslMode::Require, Some(Trust::IssuerAndName(roots))),
             // Like libpq, refuses the system's CA certificates in modes that do not check the host name.
             Some(value @ ("verify-ca" | "require" | "prefer" | "allow" | "disable"))
@@ -130,8 +160,43 @@ impl ConnectionString {
             config,
             trust,
             client_certificate,
+            passfile: passfile
+                .map(PathBuf::from)
+                .or_else(|| in_home(environment, ".pgpass")),
         })
     }
+}
+
+/// Fills in libpq's defaults, so that all drivers reach the same server as the same user.
+fn to_config(mut settings: LibpqSettings) -> Result<Config, UrlError> {
+    let password = settings.take_bytes("password");
+    let mut config: Config = settings.into_pairs().parse()?;
+    if let Some(password) = password {
+        config.password(password);
+    }
+    if config.get_hosts().is_empty() {
+        // `tokio-postgres` takes the TLS server name only from `host`.
+        for address in config.get_hostaddrs().to_vec() {
+            config.host(address.to_string());
+        }
+    }
+    if config.get_hosts().is_empty() {
+        let [packaged, own] = SOCKET_FOLDERS;
+        config.host(if Path::new(packaged).exists() {
+            packaged
+        } else {
+            own
+        });
+    }
+    if config.get_ports().is_empty() {
+        config.port(5432);
+    }
+    if config.get_user().is_none()
+        && let Ok(user) = whoami::username()
+    {
+        config.user(user);
+    }
+    Ok(config)
 }
 
 /// One connection string for each host, in order, for drivers that have their own parser and support only one host.
@@ -192,132 +257,97 @@ fn is_local(config: &Config) -> bool {
     config.get_hosts().iter().all(is_local) && config.get_hostaddrs().iter().all(|ip| ip.is_loopback())
 }
 
-fn is_tls_setting(name: &str) -> bool {
-    ["sslmode", "sslrootcert", "sslcert", "sslkey"].contains(&name)
-}
-
-/// The setting in the syntax of `tokio-postgres`, if that differs from libpq's.
-fn translate(name: &str, value: &str) -> Option<String> {
-    match (name, value) {
-        ("target_session_attrs", "primary") => Some("target_session_attrs=read-write".to_owned()),
-        ("keepalives_count", _) => Some(format!("keepalives_retries={value}")),
-        _ => None,
-    }
-}
-
-/// If the query's `pairs` have a `host` or `port`, moves the hosts and ports of `url` (given without its query) into them, except those
-/// that they override. In libpq the query overrides the URL's authority, whereas `tokio-postgres` would use both.
-fn move_hosts_to_query(url: &str, pairs: &mut Vec<String>) -> String {
-    let [has_host, has_port] = ["host=", "port="].map(|name| pairs.iter().any(|pair| pair.starts_with(name)));
-    if !has_host && !has_port {
-        return url.to_owned();
-    }
-    let start = url.find('@').map(|at| at + 1);
-    let (before, rest) = url.split_at(start.or(url.find("//").map(|at| at + 2)).unwrap_or(0));
-    let (addresses, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
-    let mut moved = Vec::new();
-    for address in addresses.split(',') {
-        let (host, port) = match address.rsplit_once(':') {
-            Some(parts) if !address.ends_with(']') => parts,
-            _ => (address, ""),
-        };
-        if !has_host && !host.is_empty() {
-            moved.push(format!("host={}", host.trim_matches(['[', ']'])));
-        }
-        if !has_port {
-            moved.push(format!("port={port}"));
-        }
-    }
-    moved.append(pairs);
-    *pairs = moved;
-    format!("{before}{path}")
-}
-
-/// Escapes each `@` of a URL if all of them are in the query, as in `?user=me@corp`. `tokio-postgres` would take the first one for the end
-/// of the credentials.
-fn escape_at_signs(url: &str) -> String {
-    let before = url
-        .split_once('@')
-        .and_then(|(before, _)| before.split_once("//"));
-    let query = before.and_then(|(_, rest)| rest.split_once('/')?.1.split_once('?'));
-    match query.is_some_and(|(_, query)| query.contains('=')) {
-        true => url.replace('@', "%40"),
-        false => url.to_owned(),
-    }
-}
-
-/// Removes the settings that `tokio-postgres` does not know from a URL.
-fn split_url(url: &str) -> (String, Vec<(String, String)>) {
-    let url = &escape_at_signs(url);
-    // A password may contain a question mark.
-    let host = url.find('@').unwrap_or(0);
-    let Some(query) = url[host..].find('?').map(|at| host + at) else {
-        return (url.to_owned(), Vec::new());
-    };
-    let (mut others, mut settings) = (Vec::new(), Vec::new());
-    for pair in url[query + 1..].split('&') {
-        match pair.split_once('=') {
-            Some((name, value)) if is_tls_setting(name) => {
-                let value = percent_decode_str(value).decode_utf8_lossy().into_owned();
-                settings.push((name.to_owned(), value));
-            }
-            Some(("host", hosts)) => others.extend(hosts.split(',').map(|host| format!("host={host}"))),
-            Some((name, value)) => others.push(translate(name, value).unwrap_or_else(|| pair.to_owned())),
-            None => others.push(pair.to_owned()),
-        }
-    }
-    let base = move_hosts_to_query(&url[..query], &mut others);
-    let separator = if others.is_empty() { "" } else { "?" };
-    (format!("{base}{separator}{}", others.join("&")), settings)
-}
-
-/// Removes the settings that `tokio-postgres` does not know from a list such as `host=a password='b c'`.
-fn split_pairs(text: &str) -> (String, Vec<(String, String)>) {
-    let (mut others, mut settings) = (String::new(), Vec::new());
-    let mut rest = text.trim_start();
-    while let Some((name, after)) = rest.split_once('=') {
-        let after = after.trim_start();
-        let (value, length) = read_value(after);
-        let pair = &rest[..rest.len() - after.len() + length];
-        if is_tls_setting(name.trim()) {
-            settings.push((name.trim().to_owned(), value));
-        } else {
-            others.push_str(translate(name.trim(), &value).as_deref().unwrap_or(pair));
-            others.push(' ');
-        }
-        rest = after[length..].trim_start();
-    }
-    // Keeps a name without a value, so that the parser reports it.
-    others.push_str(rest);
-    (others, settings)
-}
-
-/// The value at the beginning of the text, and the length of its representation.
-fn read_value(text: &str) -> (String, usize) {
-    let is_quoted = text.starts_with('\'');
-    let (mut value, mut is_escaped) = (String::new(), false);
-    for (at, c) in text.char_indices().skip(usize::from(is_quoted)) {
-        match c {
-            _ if is_escaped => {
-                value.push(c);
-                is_escaped = false;
-            }
-            '\\' => is_escaped = true,
-            '\'' if is_quoted => return (value, at + 1),
-            c if !is_quoted && c.is_whitespace() => return (value, at),
-            c => value.push(c),
-        }
-    }
-    (value, text.len())
-}
-
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 
+    fn parse(text: &str) -> Result<ConnectionString, UrlError> {
+        parse_with(text, &[])
+    }
+
+    fn parse_with(text: &str, variables: &[(&str, &str)]) -> Result<ConnectionString, UrlError> {
+        let find = |name: &str| variables.iter().find(|(known, _)| *known == name);
+        ConnectionString::parse_in(text, &|name| find(name).map(|(_, value)| (*value).to_owned()))
+    }
+
+    #[test]
+    fn the_string_precedes_its_service_and_the_service_the_environment() {
+        let home = tempfile::tempdir().unwrap();
+        let services = "[shop2]\nuser=other\n[shop]\n# port=9\nuser=service\ndbname=shop\n[next]\nport=9";
+        std::fs::write(home.path().join(".pg_service.conf"), services).unwrap();
+        let variables = [
+            ("HOME", home.path().to_str().unwrap()),
+            ("PGHOST", "a,b"),
+            ("PGPORT", "1"),
+            ("PGUSER", "variable"),
+            ("PGPASSWORD", "it's"),
+            ("PGSSLMODE", "require"),
+        ];
+        for (text, expected) in [
+            ("", "host=a,b port=1 user=variable"),
+            ("postgres://", "host=a,b port=1 user=variable"),
+            ("postgres://u@db/own", "host=db port=1 user=u dbname=own"),
+            ("service=shop", "host=a,b port=1 user=service dbname=shop"),
+            (
+                "postgres://u@:2?service=shop",
+                "host=a,b port=2 user=u dbname=shop",
+            ),
+            ("port=''", "host=a,b port=5432 user=variable"),
+        ] {
+            let expected = parse(&format!("{expected} sslmode=require password='it\\'s'")).unwrap();
+            assert_eq!(
+                parse_with(text, &variables).unwrap().config,
+                expected.config,
+                "{text}"
+            );
+        }
+        assert!(matches!(
+            parse_with("service=sho", &variables),
+            Err(UrlError::Service { .. })
+        ));
+    }
+
+    #[test]
+    fn the_default_files_of_libpq_are_used() {
+        let home = tempfile::tempdir().unwrap();
+        let file = |name| home.path().join(".postgresql").join(name);
+        std::fs::create_dir(file("")).unwrap();
+        for name in ["root.crt", "postgresql.crt", "postgresql.key"] {
+            std::fs::write(file(name), "").unwrap();
+        }
+        let parse = |text| parse_with(text, &[("HOME", home.path().to_str().unwrap())]).unwrap();
+        let verified = parse("host=db sslmode=verify-ca");
+        assert_eq!(verified.trust, Some(Trust::Issuer(Roots::File(file("root.crt")))));
+        assert!(verified.client_certificate.is_some());
+        assert_eq!(verified.passfile, Some(home.path().join(".pgpass")));
+        assert_eq!(parse("host=db").trust, Some(Trust::IssuerAndName(Roots::System)));
+        assert_eq!(parse("host=localhost").trust, None);
+    }
+
+    #[test]
+    fn a_setting_of_libpq_is_honoured_or_refused_with_its_remedy() {
+        parse("postgres://db?gssencmode=disable&client_encoding=utf8&sslsni=1&ssl=true").unwrap();
+        let error = parse_with("host=db", &[("PGSSLCRL", "/list")])
+            .unwrap_err()
+            .to_string();
+        assert!(
+            error.contains("sslcrl (or PGSSLCRL)") && error.contains("sslrootcert"),
+            "{error}"
+        );
+        for (text, remedy) in [
+            ("sslpassword=secret", "unencrypted key"),
+            ("gssencmode=require", "verify-full"),
+            ("password=a secret user=b", "name=value"),
+            ("password='secret", "name=value"),
+        ] {
+            let error = parse(text).unwrap_err().to_string();
+            assert!(error.contains(remedy) && !error.contains("secret"), "{error}");
+        }
+    }
+
     fn parsed(text: &str) -> (SslMode, Option<Trust>) {
-        let parsed = ConnectionString::parse(text).unwrap();
+        let parsed = parse(text).unwrap();
         (parsed.config.get_ssl_mode(), parsed.trust)
     }
 
@@ -383,7 +413,7 @@ mod tests {
             assert_eq!(parsed(&url), (expected, trust.clone()), "{url}");
             let pairs = format!("host=db sslmode = {mode} sslrootcert='{file}' password='it\\'s'");
             assert_eq!(parsed(&pairs), (expected, trust), "{pairs}");
-            let config = ConnectionString::parse(&pairs).unwrap().config;
+            let config = parse(&pairs).unwrap().config;
             assert_eq!(config.get_password(), Some("it's".as_bytes()));
         }
     }
@@ -400,7 +430,7 @@ mod tests {
             ("host=db sslcert='/a b.crt' sslkey=/b.key sslmode=disable", false),
             ("host=/run/postgresql sslcert='/a b.crt' sslkey=/b.key", false),
         ] {
-            let parsed = ConnectionString::parse(text).unwrap();
+            let parsed = parse(text).unwrap();
             let verified = Trust::IssuerAndName(Roots::System);
             assert_eq!(parsed.trust, uses_tls.then_some(verified), "{text}");
             assert_eq!(
@@ -425,10 +455,10 @@ mod tests {
     fn a_multi_host_string_yields_one_url_per_host() {
         let text = "host=db1,db2 port=5433,5434 user='a b' password='it\\'s & more' dbname=shop options='-c a=b' \
                     sslrootcert='/a b.pem'";
-        let ConnectionString { config, trust, .. } = ConnectionString::parse(text).unwrap();
+        let ConnectionString { config, trust, .. } = parse(text).unwrap();
         let urls = urls(&config, trust.as_ref());
         for (url, (host, port)) in urls.iter().zip([("db1", 5433), ("db2", 5434)]) {
-            let one = ConnectionString::parse(url).unwrap();
+            let one = parse(url).unwrap();
             assert_eq!(one.trust, trust);
             assert_eq!(one.config.get_hosts(), [Host::Tcp(host.to_owned())]);
             assert_eq!(one.config.get_ports(), [port]);
@@ -440,7 +470,7 @@ mod tests {
             assert_eq!(texts(&one.config), ["a b", "shop", "-c a=b"]);
         }
         assert_eq!(urls.len(), 2);
-        let socket = ConnectionString::parse("host=/run/postgresql user=a").unwrap();
+        let socket = parse("host=/run/postgresql user=a").unwrap();
         let expected = "postgres:///?host=%2Frun%2Fpostgresql&port=5432&user=a&dbname=a&sslmode=disable";
         assert_eq!(super::urls(&socket.config, None), [expected]);
     }
@@ -456,7 +486,7 @@ mod tests {
             ("/db?host=a,b&user=u", "host=a,b port=5432"),
         ] {
             let [actual, expected] = [format!("postgres://{url}"), format!("{pairs} user=u dbname=db")]
-                .map(|text| ConnectionString::parse(&text).unwrap().config);
+                .map(|text| parse(&text).unwrap().config);
             assert_eq!(actual, expected, "{url}");
         }
     }
@@ -475,14 +505,14 @@ mod tests {
                 format!("postgres://{url}"),
                 format!("{pairs} host=db port=1 dbname=shop"),
             ]
-            .map(|text| ConnectionString::parse(&text).unwrap().config);
+            .map(|text| parse(&text).unwrap().config);
             assert_eq!(actual, expected, "{url}");
         }
     }
 
     #[test]
     fn libpq_names_of_settings_are_translated() {
-        let config = |text: &str| ConnectionString::parse(text).unwrap().config;
+        let config = |text: &str| parse(text).unwrap().config;
         let expected = config("host=db port=1 target_session_attrs=read-write keepalives_retries=3");
         for text in [
             "postgres://db:1?target_session_attrs=primary&keepalives_count=3",
@@ -494,10 +524,10 @@ mod tests {
 
     #[test]
     fn a_bad_string_is_refused() {
-        let error = ConnectionString::parse("postgres://a@db/shop?sslmode=full").unwrap_err();
+        let error = parse("postgres://a@db/shop?sslmode=full").unwrap_err();
         assert!(error.to_string().contains("sslmode=full"), "{error}");
         for bad in ["postgres://a@db/shop?sslcolour=red", "host", "host=db port=many"] {
-            assert!(ConnectionString::parse(bad).is_err(), "{bad}");
+            assert!(parse(bad).is_err(), "{bad}");
         }
     }
 
@@ -511,10 +541,10 @@ mod tests {
             "mariadb",
         ] {
             let url = format!("{scheme}://a:secret@db/shop?sslmode=require");
-            let error = error_chain(&ConnectionString::parse(&url).unwrap_err());
+            let error = error_chain(&parse(&url).unwrap_err());
             assert!(!error.contains("secret"), "{error}");
         }
-        ConnectionString::parse("host=db password=a://b").unwrap();
+        parse("host=db password=a://b").unwrap();
     }
 
     #[test]
@@ -525,7 +555,7 @@ mod tests {
             "sslmode=require sslrootcert=system",
             "sslmode=prefer sslrootcert=system",
         ] {
-            let error = ConnectionString::parse(&format!("host=db {settings}")).unwrap_err();
+            let error = parse(&format!("host=db {settings}")).unwrap_err();
             assert!(matches!(error, UrlError::WeakSslMode { .. }), "{settings}");
         }
     }

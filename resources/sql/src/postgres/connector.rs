@@ -3,7 +3,6 @@
 use std::path::PathBuf;
 
 use thiserror::Error;
-use tokio_postgres::config::ChannelBinding;
 
 use super::connection_string::{ConnectionString, UrlError};
 use super::driver::create_driver;
@@ -50,6 +49,7 @@ impl Connector {
         let mut config = settings.config;
         config.application_name(application);
         let mut target = Target::new(config, None, password_file);
+        target.passfile = settings.passfile;
         let first = target.connect_first(&driver).await?;
         target.enable_dead_client_detection(&first).await?;
         Ok(Self { driver, target })
@@ -68,14 +68,10 @@ impl Connector {
     /// Opens a replication session. The user needs the attribute `REPLICATION`.
     pub async fn replicate(&self) -> Result<Replication, ConnectionError> {
         let config = self.target.config().await?;
-        if config.get_channel_binding() == ChannelBinding::Require {
-            let refusal = "replication does not support channel_binding=require: remove the setting";
-            return Err(ConnectionError::Server(refusal.into()));
-        }
         let tls = self.driver.tls().await?;
         let tls = tls.as_ref();
         connect_to_any(&config, true, |host| async move {
-            Replication::connect(&host, tls).await
+            Replication::connect(&self.target.for_host(host).await, tls).await
         })
         .await
     }

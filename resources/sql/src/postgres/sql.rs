@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use rustls::ClientConfig;
 use tokio_postgres::error::{DbError, SqlState};
 use tokio_postgres::types::ToSql;
 use tokio_postgres::{Client, Config, Error, Row, SimpleQueryRow, Statement};
@@ -156,9 +157,9 @@ pub struct TokioPostgres {
 
 impl TokioPostgres {
     /// TLS for a new connection. None without TLS.
-    pub(crate) async fn tls(&self) -> Result<Option<MakeRustlsConnect>, BoxError> {
+    pub(crate) async fn tls(&self) -> Result<Option<ClientConfig>, BoxError> {
         match &self.tls {
-            Some(tls) => tls.connector().await.map(Some),
+            Some(tls) => tls.config().await.map(Some),
             None => Ok(None),
         }
     }
@@ -183,7 +184,7 @@ impl Driver for TokioPostgres {
     }
 
     async fn connect(&self, config: &Config, is_pooled: bool) -> Result<Sql, BoxError> {
-        let tls = self.tls().await?;
+        let tls = self.tls().await?.map(MakeRustlsConnect::new);
         Ok(Sql {
             connection: Connection::open(config, tls, is_pooled).await?,
             // A placeholder, which is replaced before the first operation.

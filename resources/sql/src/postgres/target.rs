@@ -14,6 +14,7 @@ use unanimo_dial::{HostAddresses, explain_certificate_error};
 
 use super::driver::{BoxError, Cause, Driver};
 use super::hosts::{count_hosts, first_success, host_name, split_hosts};
+use super::passfile;
 use super::quoting::identifier;
 use super::sql::{Sql, TokioPostgres};
 use crate::drivers::{REACHES_SERVER, UNSUPPORTED};
@@ -63,8 +64,8 @@ pub enum ConnectionError {
     WithoutTls,
     /// The server's certificate has a form that libpq accepts, but rustls does not.
     #[error(
-        "the server's certificate is {kind}, which psql accepts, but this library does not. Issue an X.509 version 3 certificate with a \
-         subjectAltName and CA:FALSE"
+        "the server's certificate is {kind}, which psql accepts, but rustls does not. Issue an X.509 \
+         version 3 certificate with a subjectAltName and CA:FALSE"
     )]
     UnsupportedCertificate {
         /// The unsupported kind of certificate.
@@ -94,6 +95,8 @@ pub struct Target {
     pub role: Option<String>,
     /// Read for each connection, so that a changed password needs no restart.
     password_file: Option<PathBuf>,
+    /// libpq's password file, for connections that have no other password.
+    pub passfile: Option<PathBuf>,
     /// Whether connections lead through a pooler, which may run each transaction in another session of the server.
     pub is_pooled: bool,
     /// The `search_path` behind a pooler. The pooler may have set one that differs from the session's default.
@@ -118,6 +121,7 @@ impl Target {
             config,
             role,
             password_file,
+            passfile: None,
             is_pooled: false,
             search_path: None,
         }
@@ -240,7 +244,7 @@ impl Target {
     async fn open<D: Driver>(&self, driver: &D, config: &Config) -> Result<D::Connection, ConnectionError> {
         let config = self.with_password(config).await?;
         connect_to_any(&config, D::ACCEPTS_HOSTADDR, |host| async move {
-            driver.connect(&host, self.is_pooled).await
+            driver.connect(&self.for_host(host).await, self.is_pooled).await
         })
         .await
     }
@@ -248,6 +252,14 @@ impl Target {
     /// The settings for a new connection.
     pub async fn config(&self) -> Result<Config, ConnectionError> {
         self.with_password(&self.config).await
+    }
+
+    /// Completes the settings for one host with its line of the password file.
+    pub(crate) async fn for_host(&self, mut host: Config) -> Config {
+        if let Some(file) = &self.passfile {
+            passfile::add_password(file, &mut host).await;
+        }
+        host
     }
 
     async fn with_password(&self, config: &Config) -> Result<Config, ConnectionError> {

@@ -14,11 +14,11 @@ use rustls::server::VerifierBuilderError;
 use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
 use thiserror::Error;
 use tokio::task::spawn_blocking;
-use tokio_postgres_rustls::MakeRustlsConnect;
 use unanimo_core::normalize_pem;
 use unanimo_dial::{ClientCertificate, ClientCertificateError, KeyPair, TrustCache};
 
 use super::connection_string::{Roots, Trust};
+use super::server_certificate::Version1Key;
 
 /// The trusted issuers or the client certificate cannot be used.
 #[derive(Debug, Error)]
@@ -99,7 +99,7 @@ impl Tls {
     }
 
     /// TLS for a new connection.
-    pub async fn connector(&self) -> Result<MakeRustlsConnect, Box<dyn StdError + Send + Sync>> {
+    pub async fn config(&self) -> Result<ClientConfig, Box<dyn StdError + Send + Sync>> {
         let verifier = self.issuers.verifier().await?;
         let builder = ClientConfig::builder_with_provider(Arc::clone(&verifier.provider))
             .with_safe_default_protocol_versions()?
@@ -111,7 +111,7 @@ impl Tls {
         };
         // With `sslnegotiation=direct` the server refuses a client that does not name the protocol.
         config.alpn_protocols = vec![b"postgresql".to_vec()];
-        Ok(MakeRustlsConnect::new(config))
+        Ok(config)
     }
 }
 
@@ -269,7 +269,10 @@ impl ServerCertVerifier for Verifier {
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
         let algorithms = &self.provider.signature_verification_algorithms;
-        verify_tls12_signature(message, certificate, signed, algorithms)
+        match Version1Key::of(certificate) {
+            Some(key) => key.verify_tls12(message, signed, algorithms),
+            None => verify_tls12_signature(message, certificate, signed, algorithms),
+        }
     }
 
     fn verify_tls13_signature(
@@ -279,7 +282,10 @@ impl ServerCertVerifier for Verifier {
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
         let algorithms = &self.provider.signature_verification_algorithms;
-        verify_tls13_signature(message, certificate, signed, algorithms)
+        match Version1Key::of(certificate) {
+            Some(key) => key.verify_tls13(message, signed, algorithms),
+            None => verify_tls13_signature(message, certificate, signed, algorithms),
+        }
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {

@@ -1,17 +1,21 @@
 //! The login of a replication session at one host, with TLS and password.
 
+use std::sync::Arc;
+
 use bytes::{Buf as _, Bytes, BytesMut};
 use postgres_protocol::authentication::{md5_hash, sasl};
 use postgres_protocol::message::frontend;
+use rustls::ClientConfig;
+use rustls::pki_types::ServerName;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpStream, UnixStream};
 use tokio_postgres::Config;
-use tokio_postgres::config::{Host, SslMode, TargetSessionAttrs};
-use tokio_postgres::tls::{MakeTlsConnect, TlsConnect as _};
-use tokio_postgres_rustls::MakeRustlsConnect;
+use tokio_postgres::config::{ChannelBinding, Host, SslMode, TargetSessionAttrs};
+use tokio_rustls::TlsConnector;
 
 use crate::postgres::driver::BoxError;
 use crate::postgres::replication::{Replication, Socket, malformed, refusal};
+use crate::postgres::server_certificate::end_point_hash;
 
 /// The server's requests for authentication.
 const OK: u32 = 0;
@@ -21,24 +25,30 @@ const SASL: u32 = 10;
 const SASL_CONTINUE: u32 = 11;
 const SASL_FINAL: u32 = 12;
 
+const UNBOUND: &str = "the connection string has channel_binding=require, but the login has no channel binding: it needs TLS, and \
+                       scram-sha-256 in pg_hba.conf";
+
+/// The hash of the server's certificate, which binds a login to its TLS session.
+type EndPoint = Option<Vec<u8>>;
+
 impl Replication {
     /// Connects to the first host in `config`. Refuses a read-only server if the connection string has `target_session_attrs=read-write`.
-    pub async fn connect(config: &Config, tls: Option<&MakeRustlsConnect>) -> Result<Self, BoxError> {
+    pub async fn connect(config: &Config, tls: Option<&ClientConfig>) -> Result<Self, BoxError> {
         let socket = open(config).await?;
         let name = match config.get_hosts().first() {
             Some(Host::Tcp(name)) => name.as_str(),
             _ => "",
         };
-        let socket = match tls.filter(|_| config.get_ssl_mode() != SslMode::Disable) {
+        let (socket, end_point) = match tls.filter(|_| config.get_ssl_mode() != SslMode::Disable) {
             Some(tls) => encrypt(socket, config.get_ssl_mode(), tls, name).await?,
-            None => socket,
+            None => (socket, None),
         };
         let mut session = Self {
             socket,
             received: BytesMut::new(),
             position: 0,
         };
-        session.log_in(config).await?;
+        session.log_in(config, end_point).await?;
         if config.get_target_session_attrs() == TargetSessionAttrs::ReadWrite
             && session.run("SHOW transaction_read_only").await? == "on"
         {
@@ -50,7 +60,7 @@ impl Replication {
         Ok(session)
     }
 
-    async fn log_in(&mut self, config: &Config) -> Result<(), BoxError> {
+    async fn log_in(&mut self, config: &Config, end_point: EndPoint) -> Result<(), BoxError> {
         let user = config.get_user().ok_or("the connection string names no user")?;
         let mut parameters = vec![
             ("client_encoding", "UTF8"),
@@ -69,7 +79,7 @@ impl Replication {
         );
         self.send(|message| frontend::startup_message(parameters, message))
             .await?;
-        self.authenticate(user, config).await?;
+        self.authenticate(user, config, end_point).await?;
         loop {
             match self.receive().await? {
                 (b'E', content) => return Err(refusal(&content)),
@@ -80,8 +90,16 @@ impl Replication {
         }
     }
 
-    async fn authenticate(&mut self, user: &str, config: &Config) -> Result<(), BoxError> {
+    async fn authenticate(
+        &mut self,
+        user: &str,
+        config: &Config,
+        end_point: EndPoint,
+    ) -> Result<(), BoxError> {
         let (request, data) = self.receive_auth_request().await?;
+        if request != SASL && config.get_channel_binding() == ChannelBinding::Require {
+            return Err(UNBOUND.into());
+        }
         if request == OK {
             return Ok(());
         }
@@ -99,7 +117,11 @@ impl Replication {
                 self.send(|message| frontend::password_message(hash.as_bytes(), message))
                     .await?;
             }
-            SASL => self.authenticate_scram(password, &data).await?,
+            SASL => {
+                let (mechanism, binding) = choose_mechanism(&data, config.get_channel_binding(), end_point)?;
+                self.authenticate_scram(mechanism, sasl::ScramSha256::new(password, binding))
+                    .await?;
+            }
             _ => return Err("the server requests an unknown authentication method".into()),
         }
         match self.receive_auth_request().await? {
@@ -109,13 +131,12 @@ impl Replication {
     }
 
     /// Authenticates by SCRAM, in which the server also proves that it knows the password.
-    async fn authenticate_scram(&mut self, password: &[u8], mechanisms: &[u8]) -> Result<(), BoxError> {
-        let mut mechanisms = mechanisms.split(|byte| *byte == 0);
-        if !mechanisms.any(|name| name == sasl::SCRAM_SHA_256.as_bytes()) {
-            return Err("the server does not offer SCRAM-SHA-256".into());
-        }
-        let mut scram = sasl::ScramSha256::new(password, sasl::ChannelBinding::unsupported());
-        self.send(|message| frontend::sasl_initial_response(sasl::SCRAM_SHA_256, scram.message(), message))
+    async fn authenticate_scram(
+        &mut self,
+        mechanism: &str,
+        mut scram: sasl::ScramSha256,
+    ) -> Result<(), BoxError> {
+        self.send(|message| frontend::sasl_initial_response(mechanism, scram.message(), message))
             .await?;
         let (SASL_CONTINUE, data) = self.receive_auth_request().await? else {
             return Err(malformed());
@@ -139,6 +160,30 @@ impl Replication {
     }
 }
 
+/// Chooses among the server's SASL mechanisms, and prefers the one with channel binding.
+fn choose_mechanism(
+    offered: &[u8],
+    wanted: ChannelBinding,
+    end_point: EndPoint,
+) -> Result<(&'static str, sasl::ChannelBinding), BoxError> {
+    let offers = |mechanism: &str| {
+        offered
+            .split(|byte| *byte == 0)
+            .any(|name| name == mechanism.as_bytes())
+    };
+    match end_point.filter(|_| wanted != ChannelBinding::Disable) {
+        Some(hash) if offers(sasl::SCRAM_SHA_256_PLUS) => Ok((
+            sasl::SCRAM_SHA_256_PLUS,
+            sasl::ChannelBinding::tls_server_end_point(hash),
+        )),
+        _ if wanted == ChannelBinding::Require => Err(UNBOUND.into()),
+        _ if !offers(sasl::SCRAM_SHA_256) => Err("the server does not offer SCRAM-SHA-256".into()),
+        // Tells the server that the client could bind, so that it detects a mechanism that was removed on the way.
+        Some(_) => Ok((sasl::SCRAM_SHA_256, sasl::ChannelBinding::unrequested())),
+        None => Ok((sasl::SCRAM_SHA_256, sasl::ChannelBinding::unsupported())),
+    }
+}
+
 async fn open(config: &Config) -> Result<Socket, BoxError> {
     let port = *config.get_ports().first().unwrap_or(&5432);
     let stream = match (config.get_hostaddrs().first(), config.get_hosts().first()) {
@@ -157,18 +202,23 @@ async fn open(config: &Config) -> Result<Socket, BoxError> {
 async fn encrypt(
     mut socket: Socket,
     mode: SslMode,
-    tls: &MakeRustlsConnect,
+    tls: &ClientConfig,
     name: &str,
-) -> Result<Socket, BoxError> {
+) -> Result<(Socket, EndPoint), BoxError> {
     let mut request = BytesMut::new();
     frontend::ssl_request(&mut request);
     socket.write_all(&request).await?;
     socket.flush().await?;
     match socket.read_u8().await? {
         b'S' => {}
-        _ if mode == SslMode::Prefer => return Ok(socket),
+        _ if mode == SslMode::Prefer => return Ok((socket, None)),
         _ => return Err("the server does not support TLS".into()),
     }
-    let connector = MakeTlsConnect::<Socket>::make_tls_connect(&mut tls.clone(), name)?;
-    Ok(Box::new(connector.connect(socket).await?))
+    let connector = TlsConnector::from(Arc::new(tls.clone()));
+    let encrypted = connector
+        .connect(ServerName::try_from(name.to_owned())?, socket)
+        .await?;
+    let certificate = encrypted.get_ref().1.peer_certificates().and_then(<[_]>::first);
+    let end_point = certificate.and_then(end_point_hash);
+    Ok((Box::new(encrypted), end_point))
 }
