@@ -39,6 +39,8 @@ mod pooler;
 #[path = "../../../postgres/tests/postgres/reservations.rs"]
 mod reservations;
 mod savepoints;
+#[path = "../../../postgres/tests/postgres/session_state.rs"]
+mod session_state;
 mod standby_barrier;
 #[path = "../../../postgres/tests/postgres/stray_commits.rs"]
 mod stray_commits;

@@ -41,6 +41,8 @@ mod pooler;
 mod reservations;
 #[path = "../../../postgres-sqlx/tests/sqlx/savepoints.rs"]
 mod savepoints;
+#[path = "../../../postgres/tests/postgres/session_state.rs"]
+mod session_state;
 #[path = "../../../postgres/tests/postgres/stray_commits.rs"]
 mod stray_commits;
 #[path = "../../../postgres/tests/postgres/support.rs"]

@@ -1,11 +1,11 @@
 //! Makes the server refuse a `COMMIT` by the service, and roll back instead.
 //!
-//! The guard is a holdable cursor whose query fails: the server runs that query before it commits. Operations of transactions have no such
-//! guard, because declaring a cursor takes a snapshot, after which they could not choose their isolation level.
+//! The guard is a holdable cursor whose query fails: the server runs that query before it commits. Statements after the refusal, or after a
+//! `ROLLBACK`, cannot write either, because [sessions are read-only](super::settings) outside of the library's transactions.
 
 use crate::connections::driver::BoxError;
 
-/// Precedes the service's method. The query reads a setting that does not exist.
+/// Follows each `begin`. The query reads a setting that does not exist.
 pub(crate) const SET: &str =
     "declare unanimo_guard cursor with hold for select current_setting('unanimo.commit_is_forbidden')";
 

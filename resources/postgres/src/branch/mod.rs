@@ -6,6 +6,7 @@ pub(crate) mod commit_guard;
 pub(crate) mod lock_holders;
 pub(crate) mod operation;
 pub(crate) mod refusal;
+pub(crate) mod reset;
 pub(crate) mod session;
 pub(crate) mod settings;
 pub(crate) mod standby_barrier;

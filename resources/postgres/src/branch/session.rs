@@ -4,36 +4,36 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 use tokio_postgres::error::SqlState;
-use unanimo_core::{BUSY, RequestHash};
+use unanimo_core::{BUSY, RequestHash, causes};
 use unanimo_participant::{ResourceError, TransactionId};
 
+use super::reset::Reset;
 use super::{commit_guard, standby_barrier};
 use crate::connections::driver::{BoxError, Cause, Driver};
 use crate::connections::echo::Echo;
 use crate::connections::failure::{Failure, has_state, is_stale, is_type_mismatch, log_if_fault};
 use crate::connections::pool::Lease;
 use crate::marks::{self, SETTING};
-use crate::names::{Incarnation, Names, identifier, literal};
+use crate::names::{Incarnation, Names, literal};
 use crate::server::{Server, TIMEOUT};
 
-pub(crate) const ENDED: &str = "the operation ended its SQL transaction itself (COMMIT or ROLLBACK; committed changes are not rolled \
-                                back), or changed application_name";
+pub(crate) const ENDED: &str = "the operation ended its SQL transaction itself (COMMIT or ROLLBACK), made it read-only, or changed \
+                                application_name";
+const ISOLATION_LEVEL: &str = "an operation cannot choose its isolation level, because the library's statements precede it: set \
+                               default_transaction_isolation for the database user, or in the connection string's options";
 const SWALLOWED: &str = "a statement of the operation failed, but the operation voted Yes; to continue after an error use a savepoint";
 const FOREIGN: &str =
     "the operation has changed or locked rows of a foreign table, which PostgreSQL cannot prepare";
 
-/// Rolls back an SQL transaction to which the server has assigned no id. Returns a row if it has written to a foreign table, because such a
+/// Returns a row if an SQL transaction to which the server has assigned no id has written to a foreign table, because such a
 /// write assigns no id. `is true` prevents a join, so that the server reads `pg_locks` only if the database has foreign tables.
-const END_UNCHANGED: &str = "select 1 from pg_foreign_table where (ftrelid in (select relation from pg_locks \
-                             where pid = pg_backend_pid() and mode <> 'AccessShareLock')) is true; rollback";
+const FIND_FOREIGN_WRITE: &str = "select 1 from pg_foreign_table where (ftrelid in (select relation from pg_locks \
+                             where pid = pg_backend_pid() and mode <> 'AccessShareLock')) is true";
 
 /// Whether the SQL transaction needs `PREPARE TRANSACTION`: it has an id, or it may have a notification, which the server then refuses. The
 /// server reveals a pending notification in no other way, and preparing every reader would cost it two forced writes.
 const MAY_HAVE_EFFECTS: &str = "pg_current_xact_id_if_assigned() is not null \
      or exists (select from pg_prepared_statements where statement ~* '[[:<:]](pg_)?notify[[:>:]]')";
-
-/// Fires deferred triggers. Precedes a reset, because they need the service's role and `search_path`.
-const FIRE_TRIGGERS: &str = "set constraints all immediate";
 
 /// The name of the prepared statement for [`marks::insert`].
 const INSERT_MARK: &str = "unanimo_mark";
@@ -54,6 +54,7 @@ pub(crate) struct Session<D: Driver> {
     is_stale: bool,
     /// Whether a `COMMIT` or `PREPARE TRANSACTION` may have reached the server.
     has_sent_commit: bool,
+    pub(crate) reset: Reset,
 }
 
 /// The result of a vote request.
@@ -77,6 +78,7 @@ impl<D: Driver> Session<D> {
         mut lease: Lease<D::Connection>,
         transaction: TransactionId,
         application: String,
+        reset: Reset,
     ) -> Self {
         D::begun(&mut lease.connection, transaction);
         Self {
@@ -85,6 +87,7 @@ impl<D: Driver> Session<D> {
             application,
             is_stale: false,
             has_sent_commit: false,
+            reset,
         }
     }
 
@@ -100,7 +103,6 @@ impl<D: Driver> Session<D> {
 
     /// Fails if an earlier operation has ended the SQL transaction, because the next one would run in autocommit mode.
     pub(crate) async fn check_open(&mut self) -> Result<(), BoxError> {
-        // Unlike a `select`, this takes no snapshot.
         match D::run(self.connection(), &format!("show {SETTING}")).await {
             Ok(columns) if columns == [self.transaction.to_string()] => Ok(()),
             Ok(_) => Err(ENDED.into()),
@@ -121,6 +123,14 @@ impl<D: Driver> Session<D> {
         if commit_guard::has_refused(&error) {
             return Failure::Refused(commit_guard::REFUSED.to_owned());
         }
+        if self.has_written_outside(&error) {
+            return Failure::Refused(ENDED.to_owned());
+        }
+        if matches!(causes(&*error).find_map(D::cause), Some(Cause::Server { code, message, .. })
+            if code == SqlState::ACTIVE_SQL_TRANSACTION.code() && message.contains("ISOLATION LEVEL"))
+        {
+            return Failure::Refused(ISOLATION_LEVEL.to_owned());
+        }
         self.log_if_fault(&error);
         self.is_stale |= is_stale::<D>(&*error);
         let may_be_outdated = !self.lease.is_pooled && is_type_mismatch::<D>(&*error);
@@ -136,30 +146,23 @@ impl<D: Driver> Session<D> {
         }
     }
 
-    pub(crate) fn log_if_fault(&self, error: &BoxError) {
+    fn log_if_fault(&self, error: &BoxError) {
         log_if_fault::<D>(self.transaction, error);
     }
 
-    /// The SQL that resets the role and the `search_path`, because an operation may have switched them to a tenant's. The statements return
-    /// no rows.
-    pub(crate) fn reset(&self) -> String {
-        let reset_role = self.reset_role();
-        match self.lease.search_path.as_deref().map(literal) {
-            None => format!("{reset_role}; set local search_path to default"),
-            Some(path) => {
-                format!("{reset_role}; select where set_config('search_path', {path}, true) is null")
-            }
+    /// Whether the server has refused a write because the library's `read write` transaction is gone. Behind a pooler the same error means
+    /// that the server is read-only.
+    fn has_written_outside(&self, error: &BoxError) -> bool {
+        !self.lease.is_pooled && has_state::<D>(error, &SqlState::READ_ONLY_SQL_TRANSACTION)
+    }
+
+    /// Converts an error of the library's statements that follow the service's, by `explain` unless the service has ended the transaction.
+    pub(crate) fn explain(&self, error: BoxError, explain: fn(BoxError) -> Failure) -> Failure {
+        self.log_if_fault(&error);
+        match self.has_written_outside(&error) || commit_guard::has_refused(&error) {
+            true => Failure::Refused(ENDED.to_owned()),
+            false => explain(error),
         }
-    }
-
-    fn reset_role(&self) -> String {
-        let role = self.lease.role.as_deref().map(identifier);
-        format!("set local role to {}", role.as_deref().unwrap_or("default"))
-    }
-
-    /// Like [`reset`](Self::reset), for use after the service's last statement.
-    pub(crate) fn final_reset(&self) -> String {
-        format!("{FIRE_TRIGGERS}; {}", self.reset())
     }
 
     /// Writes the mark and prepares the transaction. After an error the caller has to roll back.
@@ -187,7 +190,8 @@ impl<D: Driver> Session<D> {
                 return Err(Failure::Refused(ENDED.to_owned()));
             }
             if column(1) != "t" {
-                let foreign = D::run(connection, END_UNCHANGED).await;
+                let end = format!("{FIND_FOREIGN_WRITE}; {}", self.reset.rollback());
+                let foreign = D::run(connection, &end).await;
                 if !foreign.map_err(Failure::of::<D>)?.is_empty() {
                     return Err(Failure::Refused(FOREIGN.to_owned()));
                 }
@@ -210,9 +214,7 @@ impl<D: Driver> Session<D> {
         // After a failed statement, and outside of a transaction, `PREPARE TRANSACTION` reports success but prepares nothing. The mark
         // detects both cases, because its insert fails.
         let mark = self.mark(names, incarnation, request).await;
-        let mark = mark
-            .inspect_err(|error| self.log_if_fault(error))
-            .map_err(explain_error::<D>)?;
+        let mark = mark.map_err(|error| self.explain(error, explain_error::<D>))?;
         let probe =
             standby_barrier::probe::<D>().map_or_else(String::new, |probe| format!("; select {probe}"));
         // Sent together, because a separate reply to the mark would wake this process unnecessarily while the server waits for the disk.
@@ -232,14 +234,11 @@ impl<D: Driver> Session<D> {
                     marks::TABLE
                 )))
             }
-            Err(error) => {
-                self.log_if_fault(&error);
-                Err(explain_commit_error::<D>(error))
-            }
+            Err(error) => Err(self.explain(error, explain_commit_error::<D>)),
         }
     }
 
-    /// The SQL that inserts the mark. It also resets the role, because only the role that prepares a transaction can commit it.
+    /// The SQL that inserts the mark. It first resets the session, also because only the role that prepares a transaction can commit it.
     /// `incarnation` must be the same in all calls on a connection.
     async fn mark(
         &mut self,
@@ -250,11 +249,11 @@ impl<D: Driver> Session<D> {
         let request = request.map_or("null".to_owned(), |hash| literal(&hex::encode(hash.as_bytes())));
         if self.lease.is_pooled {
             let insert = marks::insert(marks::TABLE, names, incarnation, &request);
-            return Ok(format!("{}; {insert}", self.final_reset()));
+            return Ok(format!("{}; {insert}", self.reset.before_prepare()));
         }
         if !self.lease.statements.contains(&INSERT_MARK) {
-            // The statement names the table's schema, so that later branches need not reset the `search_path`, which is slow.
-            let find = format!("{}; {}", self.final_reset(), marks::QUALIFIED_NAME);
+            // Resets first, because the service's `search_path` may hide the table.
+            let find = format!("{}; {}", self.reset.before_prepare(), marks::QUALIFIED_NAME);
             let table = D::run(self.connection(), &find).await?.concat();
             let insert = marks::insert(&table, names, incarnation, "$1");
             D::run(
@@ -265,22 +264,22 @@ impl<D: Driver> Session<D> {
             self.lease.statements.push(INSERT_MARK);
         }
         Ok(format!(
-            "{FIRE_TRIGGERS}; {}; execute {INSERT_MARK} ({request})",
-            self.reset_role()
+            "{}; execute {INSERT_MARK} ({request})",
+            self.reset.before_prepare()
         ))
     }
 
     /// Rolls back an operation that has only read. Fails if the operation has ended its SQL transaction itself, because its changes may
     /// be committed.
     pub(crate) async fn end_reading(&mut self) -> Result<(), Failure> {
-        let own = self.transaction.to_string();
-        let check = format!("select current_setting('{SETTING}', true); rollback");
+        let (own, rollback) = (self.transaction.to_string(), self.reset.rollback());
+        let check = format!("select current_setting('{SETTING}', true); {rollback}");
         match D::run(&mut self.lease.connection, &check).await {
             Ok(columns) if columns.first() == Some(&own) => Ok(()),
             Ok(_) => Err(Failure::Refused(ENDED.to_owned())),
             // A statement has failed, so the server can only roll back.
             Err(error) if has_failed::<D>(&error) => {
-                let ended = D::run(&mut self.lease.connection, "rollback").await;
+                let ended = D::run(&mut self.lease.connection, &rollback).await;
                 ended.map_err(Failure::of::<D>)?;
                 self.expire_caches().await.map_err(Failure::Unavailable)
             }
@@ -308,7 +307,7 @@ impl<D: Driver> Session<D> {
         // Safe to retry: outside of a transaction `rollback` only causes a warning.
         let reply = D::run(
             &mut self.lease.connection,
-            &format!("rollback; {}", ROLLED_BACK.query()),
+            &format!("{}; {}", self.reset.rollback(), ROLLED_BACK.query()),
         )
         .await?;
         ROLLED_BACK.check(&reply)
@@ -318,8 +317,6 @@ impl<D: Driver> Session<D> {
     pub(crate) async fn rollback(mut self) -> Result<(), ResourceError> {
         self.run_rollback().await?;
         if !self.is_stale && self.expire_caches().await.is_ok() {
-            // Makes the next lease apply the settings again, because the operation may have changed them.
-            self.lease.application = None;
             self.lease.release();
         }
         Ok(())

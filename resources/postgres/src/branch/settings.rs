@@ -6,7 +6,7 @@ use crate::connections::target::CLIENT_CHECK;
 use crate::names::literal;
 use crate::scope::Scope;
 
-/// The timeouts of a session.
+/// The settings of a session that runs a service's SQL.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SessionSettings {
     /// Timeout of a statement's wait for a lock.
@@ -16,19 +16,31 @@ pub(crate) struct SessionSettings {
     /// Whether the server checks during a statement that its client is still connected. Without this check, if a process crashes while its
     /// statement waits for a lock, the session keeps holding the branch's advisory lock.
     pub(crate) checks_client: bool,
+    /// Whether the user's `statement_timeout` applies. If it interrupted a commit that waits for a synchronous standby, the server would
+    /// report success.
+    pub(crate) keeps_statement_timeout: bool,
 }
 
 impl SessionSettings {
     /// The statements that set these timeouts, and the session's `application_name`.
+    ///
+    /// A session is read-only by default, so that nothing commits after the service has ended its transaction. That is impossible behind a
+    /// pooler, which sends such statements to any session.
     pub(crate) fn to_sql(self, scope: Scope, application: &str) -> String {
         let set = scope.command();
         let (name, value) = CLIENT_CHECK;
-        let check = match self.checks_client {
-            true => format!("; {set} {name} = {value}"),
-            false => String::new(),
-        };
+        let mut more = String::new();
+        if self.checks_client {
+            more += &format!("; {set} {name} = {value}");
+        }
+        if !self.keeps_statement_timeout {
+            more += &format!("; {set} statement_timeout = 0");
+        }
+        if let Scope::Session = scope {
+            more += "; set default_transaction_read_only = on";
+        }
         format!(
-            "{set} lock_timeout = {}; {set} idle_in_transaction_session_timeout = {}; {set} application_name = {}{check}",
+            "{set} lock_timeout = {}; {set} idle_in_transaction_session_timeout = {}; {set} application_name = {}{more}",
             milliseconds(self.lock_timeout),
             milliseconds(self.idle_timeout),
             literal(application),

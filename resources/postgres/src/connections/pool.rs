@@ -35,8 +35,6 @@ pub(crate) struct PooledConnection<C> {
     pub(crate) is_pooled: bool,
     /// The role of its sessions, if it is not the user's default role.
     pub(crate) role: Option<String>,
-    /// The `search_path` of its sessions, if it may differ from their default.
-    pub(crate) search_path: Option<String>,
     /// The `application_name`, if the session has the settings for branches.
     pub(crate) application: Option<String>,
     /// Names of the statements that the session has prepared.
@@ -64,7 +62,6 @@ impl<D: Driver> ParticipantDialer<D> {
             connection,
             is_pooled: self.target.is_pooled,
             role: self.target.role.clone(),
-            search_path: self.target.search_path.clone(),
             application: None,
             statements: Vec::new(),
             caches: CacheExpiry::default(),

@@ -71,11 +71,13 @@ impl<D: Driver> Sessions<D> {
                 lock_timeout: options.lock_timeout,
                 idle_timeout: options.idle_timeout,
                 checks_client: options.shares_journal && checks_client,
+                keeps_statement_timeout: true,
             },
             local_commit_settings: SessionSettings {
                 lock_timeout: LOCK_TIMEOUT,
                 idle_timeout: TIMEOUT,
                 checks_client,
+                keeps_statement_timeout: false,
             },
             operation_timeout: options.operation_timeout,
             next_number: AtomicU32::new(0),
@@ -232,17 +234,9 @@ impl<D: Driver> Sessions<D> {
                     continue;
                 }
             }
-            let sets_timeout = lease.is_new && !lease.is_pooled;
-            let beginning = async {
-                if sets_timeout {
-                    // If the statement timeout interrupted a commit that waits for a synchronous standby, the server would report success.
-                    let set = D::run(&mut lease.connection, "set statement_timeout = 0").await;
-                    set.map_err(Failure::of::<D>)?;
-                }
-                self.start(lease, self.local_commit_settings, transaction)
-                    .begin(None)
-                    .await
-            };
+            let beginning = self
+                .start(lease, self.local_commit_settings, transaction)
+                .begin(None);
             match timeout(TIMEOUT, beginning)
                 .await
                 .map_err(ResourceError::unavailable)?

@@ -7,7 +7,7 @@ use unanimo_participant::{ResourceError, TransactionId};
 
 use super::{Request, Reservation, Reservations};
 use crate::branch::session::{ENDED, Session, explain_commit_error, explain_error};
-use crate::branch::{commit_guard, standby_barrier};
+use crate::branch::standby_barrier;
 use crate::connections::driver::{BoxError, Cause, Driver};
 use crate::connections::echo::Echo;
 use crate::connections::failure::Failure;
@@ -35,7 +35,7 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
         operation: &[u8],
     ) -> Result<(), Failure> {
         let insert = table::insert(&self.database.server().names, operation);
-        let statements = format!("{}; {insert}", session.final_reset());
+        let statements = format!("{}; {insert}", session.reset.before_commit());
         match self.database.shares_journal() {
             true => run_with_echo(session, &statements).await,
             false => commit(self.database.server(), session, &statements).await,
@@ -59,7 +59,7 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
         let sessions = self.database.sessions();
         let _permit = sessions.decision_queue().admit_decision(TIMEOUT).await?;
         let mut session = sessions.begin_decision(transaction).await?;
-        let locked = run_before_service(&mut session, &table::lock(names)).await?;
+        let locked = run(&mut session, &table::lock(names)).await?;
         let (is_applied, operation, xid) = match locked.as_slice() {
             [is_applied, operation, xid] => (is_applied == "t", operation, xid),
             _ => {
@@ -151,35 +151,21 @@ pub(super) fn unreadable(error: BoxError) -> Failure {
     ))
 }
 
-/// Runs this library's statements in the SQL transaction of a service's method.
+/// Runs this library's statements before a service's method.
 pub(super) async fn run<D: Driver>(
     session: &mut Session<D>,
     statements: &str,
 ) -> Result<Vec<String>, Failure> {
-    // Resets first, because the service may have set a role or a `search_path` that hides these tables.
-    let statements = format!("{}; {statements}", session.reset());
-    execute(session, &statements, explain_error::<D>).await
+    execute(session, statements, explain_error::<D>).await
 }
 
-/// Like [`run`], and sets the [`commit_guard`]. The caller has to roll back, or to call [`commit_after_service`].
-pub(super) async fn run_before_service<D: Driver>(
-    session: &mut Session<D>,
-    statements: &str,
-) -> Result<Vec<String>, Failure> {
-    run(session, &format!("{statements}; {}", commit_guard::SET)).await
-}
-
-/// Like [`commit`], after the service's last statement. Releases the [`commit_guard`].
+/// Like [`commit`], after the service's last statement. Resets the session first.
 pub(super) async fn commit_after_service<D: Driver>(
     server: &Server,
     session: &mut Session<D>,
     statements: &str,
 ) -> Result<(), Failure> {
-    let statements = format!(
-        "{}; {statements}; {}",
-        session.final_reset(),
-        commit_guard::RELEASE
-    );
+    let statements = format!("{}; {statements}", session.reset.before_commit());
     commit(server, session, &statements).await
 }
 
@@ -232,7 +218,6 @@ async fn execute<D: Driver>(
         let error = format!("the server did not answer within {TIMEOUT:?}");
         return Err(Failure::Unavailable(error.into()));
     };
-    let answered = answered.inspect_err(|error| session.log_if_fault(error));
     answered.map_err(|error| match D::cause(&*error) {
         Some(Cause::Server {
             code,
@@ -246,7 +231,7 @@ async fn execute<D: Driver>(
         }) if code == SqlState::UNIQUE_VIOLATION.code() => {
             Failure::Refused("the transaction has reserved before".to_owned())
         }
-        _ => explain(error),
+        _ => session.explain(error, explain),
     })
 }
 

@@ -12,10 +12,9 @@ use unanimo_core::{BUSY, Hold, HoldId, IdError, Vote};
 use unanimo_participant::database::{HoldExpiry, HoldSearch};
 use unanimo_participant::{Bytes, ResourceError, TransactionId, refusal_reason};
 
-use super::decision::{
-    End, commit, commit_after_service, run, run_before_service, run_with_echo, unreadable,
-};
+use super::decision::{End, commit, commit_after_service, run, run_with_echo, unreadable};
 use super::{Reservation, Reservations};
+use crate::branch::commit_guard;
 use crate::branch::session::{ENDED, Session};
 use crate::connections::connection::column;
 use crate::connections::driver::{BoxError, Driver};
@@ -105,8 +104,7 @@ impl<R: Reservation<D::Connection>, D: Driver> Holds<R, D> {
             .await?;
         let voted = with_timeout(async {
             // Locks the hold's row before the service's rows, in the same order as `release_hold`, so that the two cannot deadlock.
-            let added =
-                run_before_service(&mut session, &hold_table::insert(names, hold, bytes, time)).await?;
+            let added = run(&mut session, &hold_table::insert(names, hold, bytes, time)).await?;
             let vote = if added == ["t"] {
                 let reserved = service.reserve(session.connection(), operation).await;
                 reserved.map_err(|error| session.failure(error))?
@@ -203,7 +201,18 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
                 .await
                 .map(drop),
             End::Confirm => {
-                for hold in holds {
+                for (index, hold) in holds.iter().enumerate() {
+                    if index > 0 {
+                        // The holds may belong to different tenants.
+                        let reset = session.reset.between_methods();
+                        run_with_echo(session, &reset)
+                            .await
+                            .map_err(|failure| match failure {
+                                // A retry might repeat what the previous `confirm` has committed.
+                                Failure::Refused(reason) if reason == ENDED => Failure::Lost(reason),
+                                failure => failure,
+                            })?;
+                    }
                     let found = run(session, &hold_table::lock(names, hold)).await?;
                     let found = read(&found).map_err(Failure::of::<D>)?;
                     let Some((operation, _)) =
@@ -264,29 +273,28 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
             .sessions()
             .begin_hold(hold.placeholder_transaction())
             .await?;
+        let end = format!("{}; commit", commit_guard::RELEASE);
         let ended = with_timeout(async {
             let found = run(&mut session, &hold_table::lock(names, hold)).await?;
             let Some((operation, state)) = read(&found).map_err(Failure::of::<D>)? else {
                 match cause {
-                    // Runs a durability barrier, because the synchronous standbys may lack an earlier release. Sets the isolation level
-                    // before the reset, because the reset may run a query, after which the level cannot change.
+                    // Runs a durability barrier, because the synchronous standbys may lack an earlier release. It needs a new transaction,
+                    // in which the isolation level can still change.
                     ReleaseCause::Request => {
-                        let (reset, barrier) = (session.reset(), marks::barrier());
-                        let barrier =
-                            format!("commit; begin isolation level read committed; {reset}; {barrier}");
+                        let barrier = format!("{end}; begin read write; {}", marks::barrier());
                         commit(database.server(), &mut session, &barrier).await?;
                     }
                     // Needs no barrier: a hold that reappears after a failover expires again.
-                    ReleaseCause::Expiry => _ = run(&mut session, "commit").await?,
+                    ReleaseCause::Expiry => _ = run(&mut session, &end).await?,
                 }
                 return Ok(true);
             };
             if !cause.may_end(state) {
-                run(&mut session, "commit").await?;
+                run(&mut session, &end).await?;
                 return Ok(false);
             }
             let operation = R::read(&operation).map_err(unreadable)?;
-            run_before_service(&mut session, &hold_table::delete(names, hold)).await?;
+            run(&mut session, &hold_table::delete(names, hold)).await?;
             let cancelled = self.service.cancel(session.connection(), &operation).await;
             cancelled.map_err(|error| session.failure(error))?;
             commit_after_service(database.server(), &mut session, &hold_table::before_commit()).await?;

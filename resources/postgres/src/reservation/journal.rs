@@ -108,8 +108,7 @@ impl<D: Driver> ReservationJournal<D> {
             Err(reason) => return refuse_unrecorded(reason, session, call).await,
         };
         let promise = table::promise(&database.server().names, request);
-        let statements = format!("{}; {promise}", session.reset());
-        match commit(database.server(), &mut session, &statements).await {
+        match commit(database.server(), &mut session, &promise).await {
             Ok(()) => {
                 call.finish(None);
                 session.end();

@@ -41,7 +41,7 @@ const REDO: &[u8] = &[2];
 /// Each method runs in a separate SQL transaction, which also records that it has run: a committed method is never repeated, and an
 /// uncommitted one leaves no changes. Use an enum if there are several kinds of operations. If `reserve` makes a choice, such as a seat, it
 /// has to store the choice in a table of the service. The key is [`Sql::transaction`] or, if the service uses [`Holds`], a field of the
-/// operation. The confirms of all holds in one order share an SQL transaction.
+/// operation. The confirms of all holds in one order share an SQL transaction; deferred constraints are checked after each.
 ///
 /// The methods must not set an isolation level, because the library's statements may precede them: a `confirm` or `cancel` that sets one
 /// fails on every retry. Set `default_transaction_isolation` for the database user instead, unless several processes share the journal
@@ -117,8 +117,8 @@ pub trait Reservation<C = Sql>: Send + Sync + 'static {
     /// # Errors
     ///
     /// The method is retried until it succeeds, because the transaction is committed. It must not end its SQL transaction: the server
-    /// answers a `COMMIT` with an error, and rolls back. Statements after that error or after a `ROLLBACK` autocommit, and a retry may
-    /// repeat them; if the method then succeeds, the participant sets the branch aside until its next start.
+    /// answers a `COMMIT` with an error, and rolls back. Statements after that error or after a `ROLLBACK` cannot write,
+    /// except behind a pooler; if the method then succeeds, the participant sets the branch aside until its next start.
     fn confirm(
         &self,
         sql: &mut C,

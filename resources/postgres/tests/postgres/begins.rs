@@ -40,7 +40,7 @@ async fn through_proxy(world: &World) -> (PostgresOptions, Arc<Faults>) {
 }
 
 async fn forward(mut client: TcpStream, server: String, faults: Arc<Faults>) -> io::Result<()> {
-    const BEGIN: &[u8] = b"begin; execute unanimo_lock";
+    const BEGIN: &[u8] = b"begin read write; execute unanimo_lock";
     let resets = faults.resets.subscribe();
     let mut server = TcpStream::connect(server).await?;
     let ((mut requests, mut to_client), (mut replies, mut to_server)) = (client.split(), server.split());

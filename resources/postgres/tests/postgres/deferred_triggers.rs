@@ -1,10 +1,11 @@
 //! Deferred triggers of the service, which fire within the library's statements.
 
 use unanimo_core::Operation;
+use unanimo_participant::ResourceManager as _;
 use unanimo_postgres::Vote;
 
 use crate::holds::{HOUR, id};
-use crate::support::{Plan, Script, World, commit, no, take_seat, yes};
+use crate::support::{Plan, Script, World, commit, no, take_seat, transaction, yes};
 
 /// Creates a table with a deferred trigger that runs `body` for each new row.
 async fn create_with_trigger(world: &World, table: &str, body: &str) {
@@ -52,32 +53,37 @@ async fn a_trigger_has_to_defer_the_checks_of_its_own_statements() {
     commit(&postgres, 2, redo).await;
 }
 
-/// Checks a limit and its remedy in the readme.
 #[tokio::test]
-async fn the_confirm_of_a_hold_has_to_fire_triggers_that_need_its_settings() {
+async fn each_hold_of_an_order_is_confirmed_as_if_it_were_alone() {
     let world = World::new("triggers_of_holds").await;
     let audit = "insert into audit values (current_setting('app.tenant'))";
     create_with_trigger(&world, "sales", audit).await;
     world
         .client
-        .batch_execute("create table audit (tenant text)")
+        .batch_execute("create table audit (tenant text, unique (tenant) deferrable)")
         .await
         .unwrap();
     let manager = world.reserving().await;
     let holds = manager.holds().await.unwrap();
-    let fire: &[&str] = &["set constraints all immediate", "set constraints all deferred"];
-    for (number, ending, expected) in [(1, &[][..], "bb"), (2, fire, "ab")] {
-        let tenants = ["a", "b"].map(id);
-        for tenant in &tenants {
-            let switch = format!("set local app.tenant = '{tenant}'");
-            let confirm = [&[&*switch, "insert into sales values (1)"], ending].concat();
-            let plan = Plan::new([&[], &confirm, &[]]).bytes();
-            assert_eq!(holds.hold(tenant, plan, HOUR).await.unwrap(), Vote::Yes);
-        }
-        let redo = yes(&manager, number, Operation::of_holds(&tenants).to_shared()).await;
-        commit(&manager, number, redo).await;
-        let take = "with taken as (delete from audit returning tenant) select string_agg(tenant, '' order by tenant) from taken";
-        let audited: String = world.client.query_one(take, &[]).await.unwrap().get(0);
-        assert_eq!(audited, expected);
+    let tenants = ["a", "b"].map(id);
+    for tenant in &tenants {
+        let switch = format!("set local app.tenant = '{tenant}'");
+        let confirm = [
+            "do $$ begin assert coalesce(current_setting('app.tenant', true), '') = ''; end $$",
+            &switch,
+            "create temporary table lines () on commit drop",
+            "insert into sales values (1)",
+            "do $$ begin assert not exists (select from audit where tenant = current_setting('app.tenant')), 'not deferred'; end $$",
+            "do $$ begin insert into audit values ('x'), ('x'); assert false, 'not immediate'; exception when unique_violation then end $$",
+        ];
+        let plan = Plan::new([&[], &confirm, &[]]).bytes();
+        assert_eq!(holds.hold(tenant, plan, HOUR).await.unwrap(), Vote::Yes);
     }
+    let redo = yes(&manager, 1, Operation::of_holds(&tenants).to_shared()).await;
+    manager.commit(transaction(1), redo).await.unwrap();
+    let read = "select string_agg(tenant, '' order by tenant) from audit";
+    assert_eq!(
+        world.client.query_one(read, &[]).await.unwrap().get::<_, &str>(0),
+        "ab"
+    );
 }

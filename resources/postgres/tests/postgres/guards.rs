@@ -22,7 +22,7 @@ async fn an_operation_that_ends_its_transaction_itself_is_a_no() {
         &["rollback"],
         &["rollback", one],
         &[other, "rollback", "begin", other],
-        &["commit", "begin"],
+        &["rollback", "begin", one, "commit"],
     ];
     for (number, script) in (1..).zip(scripts) {
         let reason = no(&postgres, number, Script::new(script).bytes()).await;
@@ -32,8 +32,7 @@ async fn an_operation_that_ends_its_transaction_itself_is_a_no() {
         );
     }
     assert_eq!(world.count_prepared().await, 0);
-    // Changes that the operation has committed itself remain, and the connections are still usable.
-    assert_eq!(world.taken().await, [1]);
+    assert!(world.taken().await.is_empty());
     yes(&postgres, 9, take_seat(9)).await;
 }
 
@@ -45,7 +44,7 @@ async fn a_later_operation_runs_only_while_the_sql_transaction_is_open() {
         (&["commit"], "select 1", false),
         (&["rollback"], "select 1", false),
         (&["savepoint a", "select 1/0"], "rollback to savepoint a", true),
-        (&[], "set transaction isolation level serializable", true),
+        (&[], "select 1", true),
     ];
     for (number, (first, second, is_open)) in (1..).zip(cases) {
         let id = transaction(number);
@@ -77,13 +76,15 @@ async fn an_operation_that_commits_and_claims_read_only_is_a_no() {
     );
     let committed = Script::new(&["insert into seats values (1, 'a')", "commit"]);
     let reason = no(&postgres, 1, committed.bytes()).await;
+    assert!(reason.contains("tried to commit"), "{reason}");
+    let reason = no(&postgres, 1, committed.ignoring_errors().bytes()).await;
     assert!(reason.contains("ended its SQL transaction"), "{reason}");
     // After a failed statement there is nothing to commit.
     let failed = Script::new(&["insert into seats values (2, 'a')", "select 1/0"]).ignoring_errors();
     for operation in [take_seat(3), failed.bytes()] {
         assert_eq!(vote(&postgres, 2, operation).await, Preparation::ReadOnly);
     }
-    assert_eq!(world.taken().await, [1]);
+    assert!(world.taken().await.is_empty());
 }
 
 /// After a lost connection, the library needs the session's name to find a `PREPARE TRANSACTION` that is still running.
@@ -135,10 +136,10 @@ async fn a_failed_prepare_is_a_no_with_the_servers_reason() {
     let cases: [(&[&str], &str); 4] = [
         (&[insert, "notify seats"], "NOTIFY"),
         (&["create temporary table t (a int)"], "temporary objects"),
-        (&[insert, "declare c cursor with hold for select 1"], "WITH HOLD"),
+        (&[insert, "listen seats"], "LISTEN"),
         (
-            &[insert, "select pg_advisory_lock(7), pg_advisory_xact_lock(7)"],
-            "same object",
+            &["set transaction isolation level serializable"],
+            "default_transaction_isolation",
         ),
     ];
     for (number, (script, expected)) in (1..).zip(cases) {

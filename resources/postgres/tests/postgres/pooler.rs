@@ -8,8 +8,9 @@ use unanimo_participant::{Preparation, ResourceManager as _};
 use unanimo_postgres::HoldId;
 
 use crate::driver::Postgres;
+use crate::session_state::check_operations;
 use crate::support::{
-    Plan, Plans, SERVER, Script, TIMEOUT, World, commit, connect, take_seat, transaction, vote, yes,
+    Plan, Plans, SERVER, Script, TIMEOUT, World, commit, connect, no, take_seat, transaction, vote, yes,
 };
 
 /// The setting that puts the test's schema on the `search_path`. PgBouncer refuses the startup option that the other tests use.
@@ -220,17 +221,27 @@ async fn an_operation_may_set_its_search_path_behind_a_pooler() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_operation_may_set_its_isolation_level_behind_a_pooler() {
-    let (_pooler, world) = Pooler::start("pooled_level", "transaction").await;
-    let postgres = world.start().await;
-    let script = [
-        "set transaction isolation level serializable",
-        "insert into seats values (1, current_setting('transaction_isolation'))",
-    ];
-    let redo = yes(&postgres, 1, Script::new(&script).bytes()).await;
-    commit(&postgres, 1, redo).await;
-    let level = world.client.query_one("select traveller from seats", &[]).await;
-    assert_eq!(level.unwrap().get::<_, String>(0), "serializable");
+async fn the_server_refuses_a_commit_behind_a_pooler() {
+    let (_pooler, world) = Pooler::start("pooled_commit", "transaction").await;
+    let script = Script::new(&["begin", "insert into seats values (1, 'a')", "commit"]);
+    let reason = no(&world.start().await, 1, script.bytes()).await;
+    assert!(reason.contains("tried to commit"), "{reason}");
+    assert!(world.taken().await.is_empty());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_poolers_sessions_keep_their_own_settings_and_get_none_of_a_borrower() {
+    let (ignored, source) = ("extra_float_digits", PathSource::ConnectQuery);
+    let (_pooler, world) = Pooler::start_with("pooled_reset", "transaction", ignored, source).await;
+    check_operations(&world).await;
+    // The pooler takes its sessions in turn.
+    let client = connect(&world.url).await;
+    for _ in 0..30 {
+        let read = "select concat(current_setting('search_path'), current_setting('app.tenant', true), \
+                    ' ', current_user, ' ', current_setting('lock_timeout'))";
+        let rows = client.query_typed(read, &[]).await.unwrap();
+        assert_eq!(rows[0].get::<_, &str>(0), "pooled_reset pooled_reset 0");
+    }
 }
 
 /// `set search_path to default` returns to the role's path, which lacks the library's tables.

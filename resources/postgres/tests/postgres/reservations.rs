@@ -105,7 +105,7 @@ async fn a_refused_reservation_rolls_back_and_says_whether_to_retry() {
         ("update stock set free = 0 where item = 'sofa'", "busy: "),
         ("insert into stock values ('lamp', 1)", "23505"),
         ("rollback", "ended its SQL transaction itself"),
-        ("commit", "ended its SQL transaction itself"),
+        ("commit", "tried to commit its SQL transaction"),
     ] {
         let reason = no(&manager, 1, reserve(&[statement])).await;
         assert!(reason.contains(says), "{reason}");
@@ -116,7 +116,7 @@ async fn a_refused_reservation_rolls_back_and_says_whether_to_retry() {
     let mut read = Plan::new([&[TAKE], &[SELL], &[]]);
     read.only_reads = true;
     assert_eq!(vote(&manager, 1, read.bytes()).await, Preparation::ReadOnly);
-    let mut ended = Plan::new([&["commit"], &[], &[]]);
+    let mut ended = Plan::new([&["rollback"], &[], &[]]);
     ended.only_reads = true;
     let reason = no(&manager, 1, ended.bytes()).await;
     assert!(reason.contains("ended its SQL transaction itself"), "{reason}");
@@ -203,7 +203,7 @@ async fn a_reservation_that_cannot_be_confirmed_is_reported_as_lost() {
         .batch_execute("delete from unanimo_reservations")
         .await
         .unwrap();
-    let ends_itself = Plan::new([&[TAKE], &["rollback", SELL], &[PUT_BACK]]).bytes();
+    let ends_itself = Plan::new([&[TAKE], &[SELL, "rollback"], &[PUT_BACK]]).bytes();
     let ended = yes(&manager, 2, ends_itself).await;
     for (number, redo) in [(1, deleted), (2, ended)] {
         let error = manager.commit(transaction(number), redo).await.unwrap_err();

@@ -1,10 +1,12 @@
-//! Methods of a reservation that try to run their own commit.
+//! Operations, and methods of a reservation, that try to run their own commit.
 
+use unanimo_core::RequestHash;
+use unanimo_participant::shared_journal::Promise;
 use unanimo_participant::{ResourceError, ResourceManager as _};
 use unanimo_postgres::Vote;
 
 use crate::holds::{HOUR, id, order};
-use crate::support::{Plan, World, no, transaction, yes};
+use crate::support::{Plan, Script, World, journal_of, no, transaction, yes};
 
 const SELL: &str = "insert into sold values ('lamp')";
 const REFUSED: &str = "the service tried to commit its SQL transaction";
@@ -58,11 +60,33 @@ async fn the_server_refuses_a_commit_by_any_method_of_a_hold() {
     assert_eq!(world.lamps().await, (20, 0));
 }
 
+/// The helper's errors are ignored, so that all its statements reach the server.
 #[tokio::test]
-async fn a_reserve_that_commits_is_not_retried_after_the_search_for_expired_holds() {
-    let world = World::with_stock("stray_reserve").await;
-    let manager = world.reserving().await;
-    manager.holds().await.unwrap();
-    no(&manager, 1, Plan::new([&[SELL, "commit"], &[], &[]]).bytes()).await;
-    assert_eq!(world.lamps().await, (20, 1));
+async fn nothing_commits_in_or_after_a_helper_with_its_own_transaction() {
+    let (world, stock) = (
+        World::with_stock("stray_operation").await,
+        World::with_stock("stray_reserve").await,
+    );
+    let mut options = world.options();
+    options.participant = "stray_shared".parse().unwrap();
+    options.shares_journal = true;
+    let (postgres, shared) = (world.start().await, world.start_with(options).await);
+    let (journal, manager) = (journal_of(&shared).await, stock.reserving().await);
+    let holds = manager.holds().await.unwrap();
+    for end in ["commit", "rollback"] {
+        let script =
+            Script::new(&[SELL, "begin", SELL, end, SELL, "begin", SELL, "commit"]).ignoring_errors();
+        let mut plan = Plan::new([&[], &[], &[]]);
+        plan.reserve = script.clone();
+        no(&postgres, 1, script.bytes()).await;
+        no(&manager, 1, plan.bytes()).await;
+        let held = holds.hold(&id("cart"), plan.bytes(), HOUR).await.unwrap();
+        assert!(matches!(held, Vote::No { .. }), "{held:?}");
+        shared.prepare(transaction(1), script.bytes()).await.unwrap();
+        let promised = journal
+            .promise(transaction(1), RequestHash::NONE, "record".into())
+            .await;
+        assert!(matches!(promised, Ok(Promise::No { .. })), "{promised:?}");
+        assert_eq!([world.lamps().await, stock.lamps().await], [(20, 0); 2], "{end}");
+    }
 }

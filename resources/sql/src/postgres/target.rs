@@ -99,8 +99,6 @@ pub struct Target {
     pub passfile: Option<PathBuf>,
     /// Whether connections lead through a pooler, which may run each transaction in another session of the server.
     pub is_pooled: bool,
-    /// The `search_path` behind a pooler. The pooler may have set one that differs from the session's default.
-    pub search_path: Option<String>,
 }
 
 impl Target {
@@ -123,7 +121,6 @@ impl Target {
             password_file,
             passfile: None,
             is_pooled: false,
-            search_path: None,
         }
     }
 
@@ -152,10 +149,7 @@ impl Target {
             }
         }
         self.is_pooled = true;
-        let mut sql = self.connect(driver).await?;
-        let shown = with_setup_timeout(TokioPostgres::run(&mut sql, "show search_path")).await??;
-        self.search_path = shown.into_iter().next();
-        Ok(sql)
+        self.connect(driver).await
     }
 
     /// Makes this connection and later ones receive warnings: only a warning reveals a cancelled wait for the synchronous standbys.

@@ -1,0 +1,109 @@
+//! Restores a session after a service's SQL, so that every borrower starts from the same session.
+//!
+//! A `set` without `local`, a role or a temporary table outlives its transaction, and would pass from one tenant to the next. The reset runs
+//! inside the transaction, before the library's own statements: they need their own role and `search_path`, and a pooler gives the session
+//! to another client as soon as the transaction ends.
+
+use super::commit_guard;
+use super::settings::SessionSettings;
+use crate::marks::SETTING;
+use crate::names::{identifier, literal};
+use crate::scope::Scope;
+
+/// Selects the SQL that restores what a pooler has set in this session: its `connect_query`, and the client's encoding and time zone.
+/// `pg_settings` lists neither the role nor settings that only an application defines.
+pub(super) const READ_POOLER_SETTINGS: &str = "select format('select where concat(%s) is null', \
+     string_agg(format('set_config(%L, %L, false)', name, setting), ', ')) \
+     from (select name, setting from pg_settings where source = 'session' and \
+     name not in ('transaction_isolation', 'transaction_read_only', 'transaction_deferrable') \
+     union all select 'role', current_setting('role')) kept";
+
+/// Fires deferred triggers. Precedes the reset, because they need the service's role and settings.
+const FIRE_TRIGGERS: &str = "set constraints all immediate";
+
+/// Undoes [`FIRE_TRIGGERS`]. No statement returns constraints to their initial modes, so those that begin as immediate are named.
+const RESTORE_CONSTRAINTS: &str = "set constraints all deferred; do $$ declare names text := (\
+     select string_agg(format('%s.%I', connamespace::regnamespace, conname), ', ') from pg_constraint \
+     where condeferrable and not condeferred and has_schema_privilege(connamespace, 'usage')); \
+     begin if names is not null then execute 'set constraints ' || names || ' immediate'; end if; end $$";
+
+/// Removes what only an ordinary commit would keep. `PREPARE TRANSACTION` refuses a transaction that has made either.
+const DISCARD: &str = "discard temp; unlisten *";
+
+/// Releases the advisory locks of the session, which even a rollback keeps. Returns no row.
+const UNLOCK: &str = "select where pg_advisory_unlock_all() is null";
+
+/// The statements that reset one session. None of them returns a row.
+pub(crate) struct Reset {
+    /// Returns to the user's own role, or the configured one.
+    role: String,
+    /// Follows `reset all`, and sets what the session had before the loan.
+    session: String,
+    /// Sets what the loan had, if the session does not have it.
+    loan: String,
+}
+
+impl Reset {
+    /// For a session that belongs to its connection.
+    pub(super) fn direct(settings: SessionSettings, application: &str, role: Option<&str>) -> Self {
+        Self {
+            role: role.map_or("reset role".to_owned(), |role| {
+                format!("set role {}", identifier(role))
+            }),
+            session: settings.to_sql(Scope::Session, application),
+            loan: String::new(),
+        }
+    }
+
+    /// For a pooler's session. `session` is the result of [`READ_POOLER_SETTINGS`].
+    pub(super) fn pooled(settings: SessionSettings, application: &str, session: String) -> Self {
+        Self {
+            role: "reset role".to_owned(),
+            session,
+            loan: settings.to_sql(Scope::Transaction, application),
+        }
+    }
+
+    /// Follows the service's last statement, if the transaction is to be prepared. Releases the [`commit_guard`].
+    ///
+    /// Three settings stay until the end of the transaction. The library's statements read the first two to detect a service that has ended
+    /// its transaction or renamed its session, and the service may have raised the third.
+    pub(crate) fn before_prepare(&self) -> String {
+        let Self { role, session, loan } = self;
+        let (release, restore) = (commit_guard::RELEASE, format!("{session}; {loan}"));
+        let restore = literal(&restore);
+        let block = format!(
+            "declare id text := current_setting('{SETTING}', true); name text := current_setting('application_name'); \
+             level text := current_setting('synchronous_commit'); \
+             begin reset all; execute {restore}; perform set_config('{SETTING}', id, true), \
+             set_config('application_name', name, true), set_config('synchronous_commit', level, true); end"
+        );
+        format!(
+            "{FIRE_TRIGGERS}; {release}; {role}; do {}; {UNLOCK}",
+            literal(&block)
+        )
+    }
+
+    /// Like [`before_prepare`](Self::before_prepare), for an ordinary commit.
+    pub(crate) fn before_commit(&self) -> String {
+        format!("{}; {DISCARD}", self.before_prepare())
+    }
+
+    /// Separates two methods of the service that share a transaction, as if the first had committed.
+    pub(crate) fn between_methods(&self) -> String {
+        format!(
+            "{}; {RESTORE_CONSTRAINTS}; {}",
+            self.before_commit(),
+            commit_guard::SET
+        )
+    }
+
+    /// Rolls back. That undoes settings, but not those that the service has made after it has ended its transaction.
+    pub(crate) fn rollback(&self) -> String {
+        let Self { role, session, .. } = self;
+        format!(
+            "rollback; {}; {role}; reset all; {session}; unlisten *; {UNLOCK}",
+            commit_guard::RELEASE
+        )
+    }
+}
