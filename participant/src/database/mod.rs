@@ -9,6 +9,7 @@ mod handlers;
 mod hold_expiry;
 mod lockout;
 mod promise_checks;
+pub mod reservations;
 mod sql_faults;
 mod sweep;
 mod table_report;

@@ -8,15 +8,17 @@ mod decision_statements;
 mod group_commit;
 mod holds;
 mod journal;
+mod steps;
+mod store;
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use mysql_async::Params;
 use serde::de::DeserializeOwned;
 use tokio::time::timeout_at;
-use unanimo_core::{HoldId, Vote, holds_of};
+use unanimo_core::Vote;
+use unanimo_participant::database::reservations::{self, Request};
 use unanimo_participant::shared_journal::SharedJournal;
 use unanimo_participant::{
     BindingTable, Bytes, Durable, Preparation, ResourceError, ResourceManager, Settlement, TransactionId,
@@ -142,14 +144,6 @@ impl<R> Clone for Reservations<R> {
     }
 }
 
-/// A parsed operation.
-enum Request<O> {
-    /// A new reservation.
-    Operation(O),
-    /// Takes over holds of a customer.
-    Holds(BTreeSet<HoldId>),
-}
-
 impl<R: Reservation> Reservations<R> {
     pub(crate) fn new(database: Arc<Database>, service: R) -> Self {
         Self {
@@ -166,14 +160,18 @@ impl<R: Reservation> Reservations<R> {
         ReservationJournal::new(&self.database)
     }
 
-    async fn reserve(&self, transaction: TransactionId, bytes: Bytes) -> Result<Preparation, ResourceError> {
+    async fn reserve(
+        &self,
+        transaction: TransactionId,
+        bytes: Bytes,
+        request: &Request<R::Operation>,
+    ) -> Result<Preparation, ResourceError> {
         let database = &self.database;
         let shares_journal = database.names().shares_journal;
-        // With a shared journal a malformed operation also locks the branch, because a later version of the service may have promised it.
-        let request = match Self::read(&bytes).map_err(|error| refusal_reason(&*error)) {
-            Err(reason) if !shares_journal => return Ok(Preparation::No { reason }),
-            request => request,
-        };
+        if let (Request::Malformed(error), false) = (request, shares_journal) {
+            let reason = refusal_reason(&**error);
+            return Ok(Preparation::No { reason });
+        }
         let deadline = database.deadline();
         let begun = match shares_journal {
             false => database.begin(transaction, Start::Early, deadline).await?,
@@ -183,13 +181,8 @@ impl<R: Reservation> Reservations<R> {
             return Ok(database.exhausted());
         };
         let rollback = database.rollback_statements(transaction);
-        let reserving = session.lend(transaction, |mut sql| async move {
-            match &request {
-                Ok(Request::Operation(operation)) => self.service.reserve(&mut sql, operation).await,
-                Ok(Request::Holds(holds)) => self.promise_holds(&mut sql, holds).await,
-                Err(reason) => Ok(Vote::no(reason.clone())),
-            }
-        });
+        let mut own = self.steps(&session, transaction);
+        let reserving = reservations::steps::reserve(&mut own, transaction, request);
         let voted = timeout_at(deadline, reserving).await;
         let refused = match voted.map_err(|_| database.operation_timed_out())? {
             // The SQL transaction stays open, because the record of the promise and the reservation are committed together.
@@ -241,13 +234,6 @@ impl<R: Reservation> Reservations<R> {
             }
         }
     }
-
-    fn read(operation: &[u8]) -> Result<Request<R::Operation>, BoxError> {
-        match holds_of(operation) {
-            Some(holds) => Ok(Request::Holds(holds?)),
-            None => R::read(operation).map(Request::Operation),
-        }
-    }
 }
 
 impl<R: Reservation> ResourceManager for Reservations<R> {
@@ -256,23 +242,7 @@ impl<R: Reservation> ResourceManager for Reservations<R> {
         transaction: TransactionId,
         operation: Bytes,
     ) -> Result<Preparation, ResourceError> {
-        let vote = self.reserve(transaction, operation.clone()).await?;
-        let Preparation::No { reason } = &vote else {
-            return Ok(vote);
-        };
-        // Expired holds cannot be the reason if the operation needs no new resources.
-        if !matches!(Self::read(&operation), Ok(Request::Operation(_))) {
-            return Ok(vote);
-        }
-        let Some(search) = self.make_room(reason).await else {
-            return Ok(vote);
-        };
-        Ok(match self.reserve(transaction, operation).await? {
-            Preparation::No { reason } => Preparation::No {
-                reason: search.refusal(reason),
-            },
-            vote => vote,
-        })
+        reservations::prepare(self, transaction, operation).await
     }
 
     async fn extend(&self, _: TransactionId, _: Bytes, _: Bytes) -> Result<Preparation, ResourceError> {

@@ -3,23 +3,17 @@
 use std::time::Duration;
 
 use unanimo_core::holds_of;
+use unanimo_participant::database::reservations::steps::{self, End};
 use unanimo_participant::{ResourceError, TransactionId};
 
 use super::cancelled_call::kill_if_cancelled;
 use super::confirm_queue::BatchOutcome;
 use super::decision_statements::{LockedRow, RowState, key};
-use super::{Request, Reservation, Reservations};
+use super::{Reservation, Reservations};
 use crate::connections::deadline::{TIMEOUT, with_timeout};
-use crate::connections::failure::{BoxError, Failure};
+use crate::connections::failure::Failure;
 use crate::connections::session::{ROLLBACK, Session, Start};
 use crate::flavor::Flavor;
-
-/// The effect of the decision on a reservation.
-#[derive(Clone, Copy)]
-pub(super) enum End {
-    Confirm,
-    Cancel,
-}
 
 impl<R: Reservation> Reservations<R> {
     /// Applies a Commit. Idempotent. Returns false if there is no reservation.
@@ -133,25 +127,6 @@ impl<R: Reservation> Reservations<R> {
         end: End,
         operation: &[u8],
     ) -> Result<(), Failure> {
-        let request = Self::read(operation).map_err(unreadable)?;
-        let operation = match request {
-            Request::Operation(operation) => operation,
-            Request::Holds(holds) => return self.end_holds(session, transaction, &holds, end).await,
-        };
-        let method = |mut sql| async move {
-            match end {
-                End::Confirm => self.service.confirm(&mut sql, &operation).await,
-                End::Cancel => self.service.cancel(&mut sql, &operation).await,
-            }
-        };
-        session.lend(transaction, method).await
+        steps::apply::<Self, _>(&mut self.steps(session, transaction), transaction, end, operation).await
     }
-}
-
-/// The failure for a stored operation that cannot be parsed. The caller retries, because a later version of the service may parse the
-/// operation.
-pub(super) fn unreadable(error: BoxError) -> Failure {
-    Failure::Refused(format!(
-        "cannot read the reserved operation: {error}; run a version of the service that can"
-    ))
 }

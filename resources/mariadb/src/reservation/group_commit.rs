@@ -10,12 +10,12 @@ use std::time::Duration;
 use futures::FutureExt as _;
 use mysql_async::Params;
 use tokio::time::Instant;
+use unanimo_participant::database::reservations::steps::End;
 use unanimo_participant::{ParticipantId, ResourceError, TransactionId};
 
 use super::batch_admission::BatchAdmission;
 use super::cancelled_call::kill_if_cancelled;
 use super::confirm_queue::{BatchOutcome, ConfirmQueue, QueuedConfirm};
-use super::decision::End;
 use super::decision_statements::{BatchStatements, Columns, LockedRow, batch_keys};
 use super::{Reservation, Reservations};
 use crate::connections::deadline::{TIMEOUT, with_timeout};

@@ -3,9 +3,10 @@
 use tokio::time::timeout;
 use tokio_postgres::error::SqlState;
 use unanimo_core::participant::must_apply;
+use unanimo_participant::database::reservations::steps::{self, End};
 use unanimo_participant::{ResourceError, TransactionId};
 
-use super::{Request, Reservation, Reservations};
+use super::{Reservation, Reservations};
 use crate::branch::session::{ENDED, Session, explain_commit_error, explain_error};
 use crate::branch::standby_barrier;
 use crate::connections::driver::{BoxError, Cause, Driver};
@@ -18,13 +19,6 @@ use crate::reservation_table as table;
 use crate::server::{Server, TIMEOUT};
 
 const DONE: Echo = Echo("done");
-
-/// The effect of the decision on a reservation.
-#[derive(Clone, Copy)]
-pub(super) enum End {
-    Confirm,
-    Cancel,
-}
 
 impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
     /// Inserts the reservation's row, which holds the operation, in the SQL transaction in which the service has reserved. Commits, unless
@@ -68,7 +62,11 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
             }
         };
         if must_apply(is_applied) {
-            let applying = self.apply(&mut session, transaction, end, operation);
+            let (operation, mut own) = (
+                hex::decode(operation).unwrap_or_default(),
+                self.steps(&mut session),
+            );
+            let applying = steps::apply::<Self, _>(&mut own, transaction, end, &operation);
             let Ok(applied) = timeout(TIMEOUT, applying).await else {
                 // PostgreSQL 13 does not notice a closed connection during a statement, and would keep the locks.
                 let outcome = match session.rollback_or_kill(self.database.server()).await {
@@ -122,33 +120,6 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
         let check = format!("select 1 where pg_xact_status({}) = 'committed'", literal(xid));
         Ok(!self.database.server().rows(&check).await?.is_empty())
     }
-
-    async fn apply(
-        &self,
-        session: &mut Session<D>,
-        transaction: TransactionId,
-        end: End,
-        operation: &str,
-    ) -> Result<(), Failure> {
-        let request = Self::read(&hex::decode(operation).unwrap_or_default()).map_err(unreadable)?;
-        let applied = match (request, end) {
-            (Request::Operation(operation), End::Confirm) => {
-                self.service.confirm(session.connection(), &operation).await
-            }
-            (Request::Operation(operation), End::Cancel) => {
-                self.service.cancel(session.connection(), &operation).await
-            }
-            (Request::Holds(holds), end) => return self.end_holds(session, transaction, &holds, end).await,
-        };
-        applied.map_err(|error| session.failure(error))
-    }
-}
-
-/// The failure for a stored operation that cannot be parsed. It is not final: a later version of the service may parse the operation.
-pub(super) fn unreadable(error: BoxError) -> Failure {
-    Failure::Refused(format!(
-        "cannot read the reserved operation: {error}; run a version of the service that can"
-    ))
 }
 
 /// Runs this library's statements before a service's method.

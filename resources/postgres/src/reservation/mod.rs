@@ -3,13 +3,16 @@
 mod decision;
 mod holds;
 mod journal;
+mod steps;
+mod store;
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use serde::de::DeserializeOwned;
 use tokio::time::timeout_at;
-use unanimo_core::{HoldId, Vote, holds_of};
+use unanimo_core::{Vote, holds_of};
+use unanimo_participant::database::reservations::steps::End;
+use unanimo_participant::database::reservations::{self, Request};
 use unanimo_participant::shared_journal::SharedJournal;
 use unanimo_participant::{
     BindingTable, Bytes, Durable, LockHolder, Preparation, ResourceError, ResourceManager, Settlement,
@@ -27,7 +30,6 @@ use crate::hold_table;
 use crate::promise_kind::PromiseKind;
 use crate::reservation_table as table;
 use crate::server::BATCH;
-use decision::End;
 pub use holds::Holds;
 use journal::ReservationJournal;
 
@@ -152,14 +154,6 @@ impl<R, D: Driver> Clone for Reservations<R, D> {
     }
 }
 
-/// A parsed operation.
-enum Request<O> {
-    /// A new reservation.
-    Operation(O),
-    /// Takes over holds of a customer.
-    Holds(BTreeSet<HoldId>),
-}
-
 impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
     pub(crate) fn new(database: Arc<Database<D>>, service: R) -> Self {
         Self {
@@ -168,40 +162,24 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
         }
     }
 
-    async fn reserve(&self, transaction: TransactionId, bytes: &[u8]) -> Result<Preparation, ResourceError> {
-        let vote = self.run_reserve(transaction, bytes).await?;
-        self.database
-            .check_repetition(PromiseKind::Reserved, transaction, vote)
-            .await
-    }
-
-    async fn run_reserve(
+    /// Reserves in a new SQL transaction, which stays open if the journal is shared.
+    async fn reserve(
         &self,
         transaction: TransactionId,
         bytes: &[u8],
+        request: &Request<R::Operation>,
     ) -> Result<Preparation, ResourceError> {
         let database = &self.database;
-        // With a shared journal a malformed operation also locks the branch, because a later version of the service may have promised it.
-        let request = match Self::read(bytes).map_err(|error| refusal_reason(&*error)) {
-            Err(reason) if !database.shares_journal() => return Ok(no(reason)),
-            request => request,
-        };
+        if let (Request::Malformed(error), false) = (request, database.shares_journal()) {
+            return Ok(no(refusal_reason(&**error)));
+        }
         let deadline = database.sessions().deadline();
         let begun = database.sessions().begin(transaction, deadline);
         let Some((mut session, call)) = begun.await? else {
             return Ok(pool_exhausted());
         };
-        let reserving = async {
-            match &request {
-                Ok(Request::Operation(operation)) => {
-                    self.service.reserve(session.connection(), operation).await
-                }
-                Ok(Request::Holds(holds)) => {
-                    self.promise_holds(session.connection(), transaction, holds).await
-                }
-                Err(reason) => Ok(Vote::no(reason.clone())),
-            }
-        };
+        let mut own = self.steps(&mut session);
+        let reserving = reservations::steps::reserve(&mut own, transaction, request);
         let voted = timeout_at(deadline, reserving).await;
         let refused = match voted.map_err(|_| database.sessions().timeout_error())? {
             Ok(Vote::Yes) => match self.add_reservation(&mut session, bytes).await {
@@ -236,16 +214,9 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
                 Err(failure) => failure,
             },
             Ok(Vote::No { reason }) => Failure::Refused(reason),
-            Err(error) => session.failure(error),
+            Err(failure) => failure,
         };
         refuse(database.server(), refused, session, call).await
-    }
-
-    fn read(operation: &[u8]) -> Result<Request<R::Operation>, BoxError> {
-        match holds_of(operation) {
-            Some(holds) => Ok(Request::Holds(holds?)),
-            None => R::read(operation).map(Request::Operation),
-        }
     }
 
     /// Whether the stored operation of a reservation takes over holds.
@@ -278,18 +249,7 @@ impl<R: Reservation<D::Connection>, D: Driver> ResourceManager for Reservations<
         transaction: TransactionId,
         operation: Bytes,
     ) -> Result<Preparation, ResourceError> {
-        let vote = self.reserve(transaction, &operation).await?;
-        if let Preparation::No { reason } = &vote
-            // Expired holds cannot be the reason for this No if the operation only takes over holds.
-            && matches!(Self::read(&operation), Ok(Request::Operation(_)))
-            && let Some(search) = self.make_room(reason).await
-        {
-            return Ok(match self.reserve(transaction, &operation).await? {
-                Preparation::No { reason } => no(search.refusal(reason)),
-                reserved => reserved,
-            });
-        }
-        Ok(vote)
+        reservations::prepare(self, transaction, operation).await
     }
 
     async fn extend(&self, _: TransactionId, _: Bytes, _: Bytes) -> Result<Preparation, ResourceError> {

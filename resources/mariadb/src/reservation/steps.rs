@@ -1,0 +1,129 @@
+//! The statements of MariaDB and MySQL for the steps of reservations and holds.
+
+use unanimo_core::{Hold, HoldId, Vote};
+use unanimo_participant::TransactionId;
+use unanimo_participant::database::reservations::steps::{
+    Claim, End, HoldChange, Release, StoredFault, StoredHold,
+};
+use unanimo_participant::database::reservations::{NewHold, Steps};
+
+use super::{Reservation, Reservations};
+use crate::connections::failure::{BoxError, Failure};
+use crate::connections::session::{RELEASE_GUARD, Session};
+use crate::hold_table;
+use crate::names::Names;
+
+/// The columns that [`hold_table::lock`] reads.
+type Row = (Vec<u8>, Option<String>, bool);
+
+pub(super) struct MariaDbSteps<'a, R> {
+    names: &'a Names,
+    service: &'a R,
+    session: &'a Session,
+    /// The id that the service's methods get.
+    transaction: TransactionId,
+}
+
+impl<R> Reservations<R> {
+    pub(super) fn steps<'a>(
+        &'a self,
+        session: &'a Session,
+        transaction: TransactionId,
+    ) -> MariaDbSteps<'a, R> {
+        MariaDbSteps {
+            names: self.database.names(),
+            service: &self.service,
+            session,
+            transaction,
+        }
+    }
+}
+
+impl From<StoredFault> for Failure {
+    fn from(fault: StoredFault) -> Self {
+        match fault {
+            StoredFault::Unreadable(reason) => Self::Refused(reason),
+            StoredFault::Lost(reason) => Self::Lost(reason),
+        }
+    }
+}
+
+impl<R: Reservation> Steps<R::Operation> for MariaDbSteps<'_, R> {
+    type Failure = Failure;
+
+    async fn reserve(&mut self, operation: &R::Operation) -> Result<Vote, Failure> {
+        let service = self.service;
+        let method = |mut sql| async move { service.reserve(&mut sql, operation).await };
+        self.session.lend(self.transaction, method).await
+    }
+
+    async fn end(&mut self, end: End, operation: &R::Operation) -> Result<(), Failure> {
+        let service = self.service;
+        let method = |mut sql| async move {
+            match end {
+                End::Confirm => service.confirm(&mut sql, operation).await,
+                End::Cancel => service.cancel(&mut sql, operation).await,
+            }
+        };
+        self.session.lend(self.transaction, method).await
+    }
+
+    /// Needs no statement, because the server has no deferred triggers.
+    async fn separate_methods(&mut self) -> Result<(), Failure> {
+        Ok(())
+    }
+
+    async fn claim_hold(&mut self, hold: &NewHold<'_>) -> Result<Claim, Failure> {
+        let claim = hold_table::renew_or_lock(self.names, hold.id, hold.operation, hold.time);
+        Ok(match self.session.rows::<bool>(&claim).await?.first() {
+            None => Claim::New,
+            Some(true) => Claim::Renewed,
+            Some(false) => Claim::OtherOperation,
+        })
+    }
+
+    async fn commit_hold(&mut self, hold: &NewHold<'_>, claim: Claim) -> Result<(), Failure> {
+        if claim != Claim::New {
+            return self.session.run("commit").await;
+        }
+        let insert = hold_table::insert(self.names, hold.id, hold.operation, hold.time);
+        self.session
+            .run(&format!("{RELEASE_GUARD}; {insert}; commit"))
+            .await
+    }
+
+    async fn lock_hold(&mut self, hold: &HoldId) -> Result<Option<StoredHold>, Failure> {
+        let found: Vec<Row> = self.session.rows(&hold_table::lock(self.names, hold)).await?;
+        let found = found.into_iter().next().map(read).transpose();
+        found.map_err(Failure::of_operation)
+    }
+
+    async fn change_holds(&mut self, change: HoldChange<'_>) -> Result<(), Failure> {
+        let statement = match change {
+            HoldChange::Promise(hold, transaction) => hold_table::promise(self.names, hold, transaction),
+            HoldChange::ClearPromise(holds, transaction) => {
+                hold_table::clear_promise(self.names, holds, transaction)
+            }
+            HoldChange::Delete(hold) => hold_table::delete(self.names, hold),
+        };
+        self.session.run(&statement).await
+    }
+
+    async fn commit_release(&mut self, release: Release) -> Result<(), Failure> {
+        let statements = match release {
+            Release::Cancelled => format!("{RELEASE_GUARD}; commit"),
+            Release::Absent(_) => format!("{}; commit", hold_table::touch(self.names)),
+            Release::Kept => "commit".to_owned(),
+        };
+        self.session.run(&statements).await
+    }
+}
+
+fn read((operation, transaction, is_overdue): Row) -> Result<StoredHold, BoxError> {
+    let promised_by = transaction.map(|id| id.parse()).transpose()?;
+    let state = Hold {
+        promised_by,
+        is_overdue,
+    };
+    Ok(StoredHold { operation, state })
+}

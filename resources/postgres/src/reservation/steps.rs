@@ -1,0 +1,135 @@
+//! PostgreSQL's statements for the steps of reservations and holds.
+
+use unanimo_core::{Hold, HoldId, Vote};
+use unanimo_participant::database::reservations::steps::{
+    Claim, End, HoldChange, Release, StoredFault, StoredHold,
+};
+use unanimo_participant::database::reservations::{NewHold, ReleaseCause, Steps};
+
+use super::decision::{commit, commit_after_service, run, run_with_echo};
+use super::{Reservation, Reservations};
+use crate::branch::commit_guard;
+use crate::branch::session::{ENDED, Session};
+use crate::connections::driver::{BoxError, Driver};
+use crate::connections::failure::Failure;
+use crate::server::Server;
+use crate::{hold_table, marks};
+
+pub(super) struct PostgresSteps<'a, R, D: Driver> {
+    server: &'a Server,
+    service: &'a R,
+    session: &'a mut Session<D>,
+}
+
+impl<R, D: Driver> Reservations<R, D> {
+    pub(super) fn steps<'a>(&'a self, session: &'a mut Session<D>) -> PostgresSteps<'a, R, D> {
+        PostgresSteps {
+            server: self.database.server(),
+            service: &self.service,
+            session,
+        }
+    }
+}
+
+impl From<StoredFault> for Failure {
+    fn from(fault: StoredFault) -> Self {
+        match fault {
+            StoredFault::Unreadable(reason) => Self::Refused(reason),
+            StoredFault::Lost(reason) => Self::Lost(reason),
+        }
+    }
+}
+
+impl<R: Reservation<D::Connection>, D: Driver> Steps<R::Operation> for PostgresSteps<'_, R, D> {
+    type Failure = Failure;
+
+    async fn reserve(&mut self, operation: &R::Operation) -> Result<Vote, Failure> {
+        let voted = self.service.reserve(self.session.connection(), operation).await;
+        voted.map_err(|error| self.session.failure(error))
+    }
+
+    async fn end(&mut self, end: End, operation: &R::Operation) -> Result<(), Failure> {
+        let ended = match end {
+            End::Confirm => self.service.confirm(self.session.connection(), operation).await,
+            End::Cancel => self.service.cancel(self.session.connection(), operation).await,
+        };
+        ended.map_err(|error| self.session.failure(error))
+    }
+
+    async fn separate_methods(&mut self) -> Result<(), Failure> {
+        let reset = self.session.reset.between_methods();
+        // The echo rules out lagging replies, which would make the next hold seem lost.
+        run_with_echo(self.session, &reset)
+            .await
+            .map_err(|failure| match failure {
+                // A retry might repeat what the previous method has committed.
+                Failure::Refused(reason) if reason == ENDED => Failure::Lost(reason),
+                failure => failure,
+            })
+    }
+
+    async fn claim_hold(&mut self, hold: &NewHold<'_>) -> Result<Claim, Failure> {
+        let (names, NewHold { id, operation, time }) = (&self.server.names, hold);
+        if run(self.session, &hold_table::insert(names, id, operation, *time)).await? == ["t"] {
+            return Ok(Claim::New);
+        }
+        let renewed = run(self.session, &hold_table::renew(names, id, operation, *time)).await?;
+        Ok(match renewed.first().map(String::as_str) {
+            Some("t") => Claim::Renewed,
+            Some(_) => Claim::OtherOperation,
+            None => Claim::Vanished,
+        })
+    }
+
+    async fn commit_hold(&mut self, _: &NewHold<'_>, _: Claim) -> Result<(), Failure> {
+        commit_after_service(self.server, self.session, &hold_table::before_commit()).await
+    }
+
+    async fn lock_hold(&mut self, hold: &HoldId) -> Result<Option<StoredHold>, Failure> {
+        let row = run(self.session, &hold_table::lock(&self.server.names, hold)).await?;
+        read(&row).map_err(Failure::of::<D>)
+    }
+
+    async fn change_holds(&mut self, change: HoldChange<'_>) -> Result<(), Failure> {
+        let names = &self.server.names;
+        let statement = match change {
+            HoldChange::Promise(hold, transaction) => hold_table::promise(names, hold, transaction),
+            HoldChange::ClearPromise(holds, transaction) => {
+                hold_table::clear_promise(names, holds, transaction)
+            }
+            HoldChange::Delete(hold) => hold_table::delete(names, hold),
+        };
+        run(self.session, &statement).await.map(drop)
+    }
+
+    async fn commit_release(&mut self, release: Release) -> Result<(), Failure> {
+        let end = format!("{}; commit", commit_guard::RELEASE);
+        match release {
+            Release::Cancelled => {
+                commit_after_service(self.server, self.session, &hold_table::before_commit()).await
+            }
+            // The durability barrier needs a new transaction, in which the isolation level can still change.
+            Release::Absent(ReleaseCause::Request) => {
+                let barrier = format!("{end}; begin read write; {}", marks::barrier());
+                commit(self.server, self.session, &barrier).await
+            }
+            // Needs no barrier: a hold that reappears after a failover expires again.
+            Release::Absent(ReleaseCause::Expiry) | Release::Kept => run(self.session, &end).await.map(drop),
+        }
+    }
+}
+
+/// Reads the row of [`hold_table::lock`]. None if there is no hold.
+fn read(row: &[String]) -> Result<Option<StoredHold>, BoxError> {
+    let [operation, transaction, is_overdue] = row else {
+        return Ok(None);
+    };
+    let state = Hold {
+        promised_by: (!transaction.is_empty())
+            .then(|| transaction.parse())
+            .transpose()?,
+        is_overdue: is_overdue == "t",
+    };
+    let operation = hex::decode(operation).unwrap_or_default();
+    Ok(Some(StoredHold { operation, state }))
+}
