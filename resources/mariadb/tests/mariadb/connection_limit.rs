@@ -6,8 +6,8 @@ use unanimo_mariadb::mysql_async::prelude::Queryable as _;
 use unanimo_mariadb::{MariaDbOptions, Reservations};
 use unanimo_participant::ResourceManager as _;
 
-use crate::holds::id;
 use crate::settings::start_warnings;
+use crate::suite::holds::id;
 use crate::support::{Script, Scripts, TIMEOUT, World, abort, commit, take_lamp, transaction, yes};
 
 /// A database, and a user of the same name with resource limits.

@@ -8,8 +8,8 @@ use unanimo_mariadb::mysql_async::prelude::Queryable as _;
 use unanimo_participant::{ResourceError, ResourceManager, Settlement};
 
 use crate::cluster::{Shop, connect};
-use crate::holds::{HOUR, id};
 use crate::silent_proxy::SilentProxy;
+use crate::suite::holds::{HOUR, id};
 use crate::support::{
     Script, Scripts, TIMEOUT, World, abort, commit, start_server, take_lamp, transaction, xa_id, yes,
 };

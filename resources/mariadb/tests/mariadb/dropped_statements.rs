@@ -8,7 +8,7 @@ use mysql_async::prelude::Queryable as _;
 use unanimo_mariadb::{BoxError, MariaDb, Reservation, Sql, Vote};
 use unanimo_participant::{Preparation, ResourceManager as _};
 
-use crate::holds::{HOUR, id};
+use crate::suite::holds::{HOUR, id};
 use crate::support::{CANCEL, Script, World, connect_with_retry, transaction};
 
 const UPDATE: &str = "set innodb_lock_wait_timeout = 3600; update stock set free = 0";

@@ -13,8 +13,8 @@ use unanimo_mariadb::{BoxError, MariaDb, Reservation, Reservations, Sql, Vote};
 use unanimo_participant::{Bytes, ResourceError, ResourceManager as _};
 
 use self::Outcome::{Committed, Panicked, Retryable, SetAside};
-use crate::holds::{HOUR, id, order};
 use crate::reserving_processes::ReservingProcess;
+use crate::suite::holds::{HOUR, id, order};
 use crate::support::{
     CANCEL_THEN, READ_PART_OF, Script, Scripts, World, by_flavor, commit, connect_with_retry, freeze_clock,
     start_mariadb, take_lamp, transaction, yes,

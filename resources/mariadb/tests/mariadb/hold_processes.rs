@@ -8,8 +8,8 @@ use unanimo_mariadb::{Holds, Vote};
 use unanimo_participant::ParticipantOptions;
 
 use crate::cluster::{Shop, connect};
-use crate::holds::{HOUR, id, order};
 use crate::processes::{Process, commit, lock_sofas, submit, take_sofa};
+use crate::suite::holds::{HOUR, id, order};
 use crate::support::{Scripts, World, take_lamp};
 
 /// Opens a participant's holds through a new resource manager, as another process would.

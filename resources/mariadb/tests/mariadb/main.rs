@@ -12,6 +12,7 @@ mod client_certificates;
 mod cluster;
 mod connection_limit;
 mod crashes;
+mod dialect;
 mod dropped_statements;
 mod fencing;
 mod group_commit;
@@ -31,6 +32,8 @@ mod settings;
 mod silent_proxy;
 mod similar_names;
 mod stray_commits;
+#[path = "../../../suite/mod.rs"]
+mod suite;
 mod support;
 mod sweeps;
 mod temporary_tables;

@@ -14,26 +14,6 @@ use crate::support::{
 };
 
 #[tokio::test]
-async fn a_reservation_is_confirmed_or_cancelled_once() {
-    let world = World::new("reserves").await;
-    let first = world.reserving().await;
-    let redo = yes(&first, 1, take_lamp()).await;
-    yes(&first, 2, take_lamp()).await;
-    assert_eq!(world.lamps().await, (18, 0));
-    let second = world.reserving().await;
-    assert_eq!(second.prepared().await.unwrap(), [transaction(1), transaction(2)]);
-    // The first run commits last. It still has the operations in memory, and does not know that later runs have ended the reservations.
-    for manager in [&second, &second, &world.reserving().await, &first] {
-        commit(manager, 1, redo.clone()).await;
-        manager.abort(transaction(2), None).await.unwrap();
-        // The abort of an unknown transaction succeeds.
-        manager.abort(transaction(3), None).await.unwrap();
-        assert_eq!(world.lamps().await, (19, 1));
-        assert_eq!(manager.prepared().await.unwrap(), []);
-    }
-}
-
-#[tokio::test]
 async fn reservations_hold_no_row_locks_in_doubt() {
     let world = World::new("hot_rows").await;
     let mut options = world.options();
@@ -172,25 +152,6 @@ async fn a_refusal_releases_table_locks() {
             assert_eq!(world.rows::<i64>(count).await, [0], "{name}: {last}");
         }
     }
-}
-
-#[tokio::test]
-async fn a_failed_confirmation_is_retried_until_it_succeeds() {
-    let world = World::new("confirms_again").await;
-    let manager = world.reserving().await;
-    let mut script = Script::new(&["update stock set free = free - 1 where item = 'lamp'"]);
-    let insert = ["insert into sold values ('lamp')", "insert into later values (1)"];
-    script.confirm = insert.map(str::to_owned).to_vec();
-    let redo = yes(&manager, 1, script.bytes()).await;
-    for _ in 0..2 {
-        let error = manager.commit(transaction(1), redo.clone()).await.unwrap_err();
-        assert!(matches!(error, ResourceError::Unavailable { .. }), "{error}");
-        assert!(error.to_string().contains("later"), "{error}");
-        assert_eq!(world.lamps().await, (19, 0));
-    }
-    world.run("create table later (a int)").await;
-    commit(&manager, 1, redo).await;
-    assert_eq!(world.lamps().await, (19, 1));
 }
 
 #[tokio::test]

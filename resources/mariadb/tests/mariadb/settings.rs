@@ -18,8 +18,8 @@ use unanimo_participant::shared_journal::Promise;
 use unanimo_participant::{Bytes, ResourceError, ResourceManager as _};
 
 use crate::bindings::assert_binds;
-use crate::holds::id;
 use crate::reserving_processes::ReservingProcess;
+use crate::suite::holds::id;
 use crate::support::{
     Script, Scripts, TIMEOUT, World, by_flavor, commit, connect_with_retry, start_mariadb, start_server,
     take_lamp, transaction, yes,

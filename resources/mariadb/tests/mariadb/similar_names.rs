@@ -3,7 +3,7 @@
 use unanimo_mariadb::{MariaDbOptions, Vote};
 use unanimo_participant::{Preparation, ResourceManager as _};
 
-use crate::holds::{HOUR, id, order};
+use crate::suite::holds::{HOUR, id, order};
 use crate::support::{Script, TIMEOUT, World, commit, no, take_lamp, transaction, yes};
 
 /// Clusters and participants. The last two are too long for the name of a lock or an XA id.

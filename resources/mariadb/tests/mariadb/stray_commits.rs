@@ -3,8 +3,8 @@
 use unanimo_mariadb::{Reservations, Vote};
 use unanimo_participant::{Bytes, ResourceError, ResourceManager as _, Settlement};
 
-use crate::holds::{HOUR, id};
 use crate::reserving_processes::ReservingProcess;
+use crate::suite::holds::{HOUR, id};
 use crate::support::{Script, Scripts, World, no, transaction, yes};
 
 const SELL: &str = "insert into sold values ('lamp')";

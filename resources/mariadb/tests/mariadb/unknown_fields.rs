@@ -5,7 +5,7 @@ use serde_json::Value;
 use unanimo_mariadb::{BoxError, MariaDb, Reservation, Sql, Vote};
 use unanimo_participant::{Bytes, ResourceError, ResourceManager as _};
 
-use crate::holds::{HOUR, id, order};
+use crate::suite::holds::{HOUR, id, order};
 use crate::support::{
     Script, Scripts, World, abort, commit, connect_with_retry, no, take_lamp, transaction, yes,
 };

@@ -18,6 +18,8 @@ mod cluster;
 #[path = "../../../postgres/tests/postgres/connection_limit.rs"]
 mod connection_limit;
 mod copy;
+#[path = "../../../postgres/tests/postgres/dialect.rs"]
+mod dialect;
 mod driver;
 mod environment;
 #[path = "../../../postgres/tests/postgres/guards.rs"]
@@ -44,6 +46,8 @@ mod session_state;
 mod standby_barrier;
 #[path = "../../../postgres/tests/postgres/stray_commits.rs"]
 mod stray_commits;
+#[path = "../../../suite/mod.rs"]
+mod suite;
 #[path = "../../../postgres/tests/postgres/support.rs"]
 mod support;
 #[path = "../../../postgres/tests/postgres/tls.rs"]

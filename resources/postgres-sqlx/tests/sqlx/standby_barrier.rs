@@ -3,8 +3,8 @@
 use local_processes::PostgresServer;
 use unanimo_participant::{Bytes, ResourceError, ResourceManager as _};
 
-use crate::holds::{HOUR, id, try_hold};
 use crate::reservations::take_lamp;
+use crate::suite::holds::{HOUR, id, try_hold};
 use crate::support::{World, fresh_folder, take_seat, transaction, yes};
 
 async fn start() -> ([PostgresServer; 2], World) {

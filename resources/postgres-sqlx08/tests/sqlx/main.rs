@@ -19,6 +19,8 @@ mod cluster;
 mod connection_limit;
 #[path = "../../../postgres-sqlx/tests/sqlx/copy.rs"]
 mod copy;
+#[path = "../../../postgres/tests/postgres/dialect.rs"]
+mod dialect;
 #[path = "../../../postgres-sqlx/tests/sqlx/driver.rs"]
 mod driver;
 #[path = "../../../postgres/tests/postgres/guards.rs"]
@@ -45,6 +47,8 @@ mod savepoints;
 mod session_state;
 #[path = "../../../postgres/tests/postgres/stray_commits.rs"]
 mod stray_commits;
+#[path = "../../../suite/mod.rs"]
+mod suite;
 #[path = "../../../postgres/tests/postgres/support.rs"]
 mod support;
 #[path = "../../../postgres/tests/postgres/tls.rs"]

@@ -8,8 +8,8 @@ use unanimo_participant::shared_journal::Lookup;
 use unanimo_participant::{Bytes, Preparation, ResourceError, ResourceManager, Settlement};
 
 use crate::absent_standby::AbsentStandby;
-use crate::holds::{HOUR, id, try_hold};
 use crate::reservations::take_lamp;
+use crate::suite::holds::{HOUR, id, try_hold};
 use crate::support::{Plan, Script, World, commit, fresh_folder, take_seat, transaction, yes};
 
 async fn start() -> (PostgresServer, World) {

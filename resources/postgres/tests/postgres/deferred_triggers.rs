@@ -4,7 +4,7 @@ use unanimo_core::Operation;
 use unanimo_participant::ResourceManager as _;
 use unanimo_postgres::Vote;
 
-use crate::holds::{HOUR, id};
+use crate::suite::holds::{HOUR, id};
 use crate::support::{Plan, Script, World, commit, no, take_seat, transaction, yes};
 
 /// Creates a table with a deferred trigger that runs `body` for each new row.

@@ -11,11 +11,11 @@ use unanimo_participant::shared_journal::{Lookup, SharedJournal};
 use unanimo_participant::{Bytes, ResourceManager, StopReason};
 
 use crate::cluster::Shop;
-use crate::holds::{HOUR, id};
 use crate::journal::{seat, start_registered, stop_reason};
 use crate::processes::{Process, submit, wait_for_lock};
 use crate::reservations::take_lamp;
 use crate::reserving_processes::start_process;
+use crate::suite::holds::{HOUR, id};
 use crate::support::{Script, TIMEOUT, World, commit, connect, fresh_folder, take_seat, transaction, yes};
 
 struct Servers {

@@ -8,9 +8,9 @@ use unanimo_participant::ParticipantOptions;
 use unanimo_postgres::{Holds, Postgres, PostgresOptions, Vote};
 
 use crate::cluster::Shop;
-use crate::holds::{HOUR, id, order};
 use crate::processes::{Process, submit_bytes, wait_for_lock};
 use crate::reservations::take_lamp;
+use crate::suite::holds::{HOUR, id, order};
 use crate::support::{Plans, Script, TIMEOUT, World, run};
 
 async fn connect(url: &str, participant: &ParticipantOptions) -> Postgres {

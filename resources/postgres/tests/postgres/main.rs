@@ -21,6 +21,8 @@ mod pooler;
 mod reservations;
 mod session_state;
 mod stray_commits;
+#[path = "../../../suite/mod.rs"]
+mod suite;
 mod tls;
 mod unknown_fields;
 mod unused_records;
@@ -35,7 +37,6 @@ mod crashes;
 mod deferred_triggers;
 mod documented;
 mod duplicate_names;
-mod expired_holds;
 mod failover;
 mod fencing;
 mod hold_processes;
@@ -65,6 +66,7 @@ mod why;
 
 mod absent_standby;
 mod binding_rules;
+mod dialect;
 mod driver;
 mod silent_proxy;
 mod support;

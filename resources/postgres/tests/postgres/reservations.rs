@@ -63,32 +63,11 @@ impl World {
 }
 
 #[tokio::test]
-async fn a_reservation_is_confirmed_or_cancelled_once() {
-    let world = World::with_stock("reserves").await;
-    let first = world.reserving().await;
-    let redo = yes(&first, 1, take_lamp()).await;
-    yes(&first, 2, take_lamp()).await;
-    assert_eq!(world.lamps().await, (18, 0));
-    // The decision arrives after a crash of the service.
+async fn a_late_duplicate_prepare_reserves_nothing() {
+    let world = World::with_stock("duplicate_late").await;
     let manager = world.reserving().await;
-    assert_eq!(
-        manager.prepared().await.unwrap(),
-        [transaction(1), transaction(2)]
-    );
-    let decide = async |manager: &Reservations<Plans, Driver>| {
-        commit(manager, 1, redo.clone()).await;
-        manager.abort(transaction(2), None).await.unwrap();
-        // The abort of an unknown transaction succeeds.
-        manager.abort(transaction(3), None).await.unwrap();
-        assert_eq!(world.lamps().await, (19, 1));
-        assert_eq!(manager.prepared().await.unwrap(), []);
-    };
-    decide(&manager).await;
-    decide(&manager).await;
-    let manager = world.reserving().await;
-    decide(&manager).await;
-    // A late duplicate Prepare takes no second lamp.
-    let reason = no(&manager, 1, take_lamp()).await;
+    commit(&manager, 1, yes(&manager, 1, take_lamp()).await).await;
+    let reason = no(&world.reserving().await, 1, take_lamp()).await;
     assert!(reason.contains("reserved before"), "{reason}");
     assert_eq!(world.lamps().await, (19, 1));
 }

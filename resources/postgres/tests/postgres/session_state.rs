@@ -3,7 +3,7 @@
 use unanimo_participant::{Preparation, ResourceManager as _};
 use unanimo_postgres::{PostgresOptions, Vote};
 
-use crate::holds::{HOUR, id};
+use crate::suite::holds::{HOUR, id};
 use crate::support::{Plan, Script, World, commit, no, transaction, vote, yes};
 
 /// Fails unless the session is as the library has set it up.

@@ -3,8 +3,8 @@
 use unanimo_participant::{Preparation, ResourceManager as _};
 use unanimo_postgres::{PostgresOptions, Vote};
 
-use crate::holds::{HOUR, id, order};
 use crate::reservations::take_lamp;
+use crate::suite::holds::{HOUR, id, order};
 use crate::support::{TIMEOUT, World, commit, no, take_seat, transaction, yes};
 
 /// Clusters and participants. The last two are too long for the name of a session.

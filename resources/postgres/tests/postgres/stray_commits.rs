@@ -5,7 +5,7 @@ use unanimo_participant::shared_journal::Promise;
 use unanimo_participant::{ResourceError, ResourceManager as _};
 use unanimo_postgres::Vote;
 
-use crate::holds::{HOUR, id, order};
+use crate::suite::holds::{HOUR, id, order};
 use crate::support::{Plan, Script, World, journal_of, no, transaction, yes};
 
 const SELL: &str = "insert into sold values ('lamp')";
@@ -88,5 +88,22 @@ async fn nothing_commits_in_or_after_a_helper_with_its_own_transaction() {
             .await;
         assert!(matches!(promised, Ok(Promise::No { .. })), "{promised:?}");
         assert_eq!([world.lamps().await, stock.lamps().await], [(20, 0); 2], "{end}");
+    }
+}
+
+#[tokio::test]
+async fn a_hold_that_ignores_an_error_is_a_no() {
+    let holds = World::new("swallowing_hold")
+        .await
+        .reserving()
+        .await
+        .holds()
+        .await
+        .unwrap();
+    for statement in ["commit", "select 1/0"] {
+        let mut plan = Plan::new([&[statement], &[], &[]]);
+        plan.reserve = plan.reserve.ignoring_errors();
+        let refused = holds.hold(&id("cart"), plan.bytes(), HOUR).await.unwrap();
+        assert!(matches!(refused, Vote::No { .. }), "{statement}");
     }
 }

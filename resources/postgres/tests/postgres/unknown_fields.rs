@@ -6,8 +6,8 @@ use unanimo_participant::{Bytes, ResourceError, ResourceManager as _};
 use unanimo_postgres::{BoxError, Reservation, Vote};
 
 use crate::driver::{Connection, Postgres};
-use crate::holds::{HOUR, id, order};
 use crate::reservations::take_lamp;
+use crate::suite::holds::{HOUR, id, order};
 use crate::support::{Plan, Plans, World, commit, no, take_seat, transaction, yes};
 
 pub(crate) fn with_fee(operation: &[u8]) -> Bytes {
