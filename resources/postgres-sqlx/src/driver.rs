@@ -172,9 +172,7 @@ async fn connect_to(options: PgConnectOptions, config: &Config) -> Result<PgConn
             return Err("the server does not satisfy the connection string's target_session_attrs".into());
         }
     }
-    // sqlx counts open transactions, and uses savepoints for nested ones. Leaking one transaction keeps this count at one, so an
-    // operation's `begin` creates a savepoint. Otherwise the operation's COMMIT would end the branch's transaction.
-    std::mem::forget(connection.begin().await?);
-    Sqlx::run(&mut connection, "rollback").await?;
+    // Makes an operation's `begin` create a savepoint. Otherwise its commit would end the branch's transaction.
+    unanimo_sql::Connection::nest_transactions(&mut connection).await?;
     Ok(connection)
 }

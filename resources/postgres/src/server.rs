@@ -11,6 +11,7 @@ use tokio_postgres::types::{ToSql, Type};
 use unanimo_core::error_chain;
 use unanimo_participant::{ResourceError, TransactionId};
 
+use crate::branch::settings::lift_transaction_timeout;
 use crate::connections::connection::{Rows, column};
 use crate::connections::driver::{BoxError, Cause, Driver as _};
 use crate::connections::failure::{has_code, is_read_only};
@@ -373,8 +374,9 @@ impl Server {
             // database user's default isolation level is meant for operations, so it is overridden: above `read committed`, two processes
             // that write records concurrently would get serialisation failures.
             let set = format!(
-                "set statement_timeout = 0; set default_transaction_isolation = 'read committed'; {}",
-                marks::KEEP_SYNCHRONOUS_COMMIT
+                "set statement_timeout = 0; set default_transaction_isolation = 'read committed'; {}; {}",
+                marks::KEEP_SYNCHRONOUS_COMMIT,
+                lift_transaction_timeout(Scope::Session)
             );
             configure(&lease, &set).await?;
         }

@@ -3,11 +3,9 @@
 //! The guard is a holdable cursor whose query fails: the server runs that query before it commits. Statements after the refusal, or after a
 //! `ROLLBACK`, cannot write either, because [sessions are read-only](super::settings) outside of the library's transactions.
 
-use crate::connections::driver::BoxError;
+pub(crate) use unanimo_sql::loan::postgres::SET_GUARD as SET;
 
-/// Follows each `begin`. The query reads a setting that does not exist.
-pub(crate) const SET: &str =
-    "declare unanimo_guard cursor with hold for select current_setting('unanimo.commit_is_forbidden')";
+use crate::connections::driver::BoxError;
 
 /// Precedes the library's own commit. Unlike a `close` by name, it succeeds if the service has run `close all` itself.
 pub(crate) const RELEASE: &str = "close all";

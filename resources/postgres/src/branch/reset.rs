@@ -3,6 +3,11 @@
 //! A `set` without `local`, a role or a temporary table outlives its transaction, and would pass from one tenant to the next. The reset runs
 //! inside the transaction, before the library's own statements: they need their own role and `search_path`, and a pooler gives the session
 //! to another client as soon as the transaction ends.
+//!
+//! Unlike that of a [`Loan`](unanimo_sql::loan::Loan), this reset is text without parameters, which shares a round trip with
+//! `PREPARE TRANSACTION`, and it avoids what the server cannot prepare.
+
+use unanimo_sql::loan::postgres::FIRE_TRIGGERS;
 
 use super::commit_guard;
 use super::settings::SessionSettings;
@@ -17,9 +22,6 @@ pub(super) const READ_POOLER_SETTINGS: &str = "select format('select where conca
      from (select name, setting from pg_settings where source = 'session' and \
      name not in ('transaction_isolation', 'transaction_read_only', 'transaction_deferrable') \
      union all select 'role', current_setting('role')) kept";
-
-/// Fires deferred triggers. Precedes the reset, because they need the service's role and settings.
-const FIRE_TRIGGERS: &str = "set constraints all immediate";
 
 /// Undoes [`FIRE_TRIGGERS`]. No statement returns constraints to their initial modes, so those that begin as immediate are named.
 const RESTORE_CONSTRAINTS: &str = "set constraints all deferred; do $$ declare names text := (\

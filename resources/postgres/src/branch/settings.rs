@@ -36,6 +36,7 @@ impl SessionSettings {
         if !self.keeps_statement_timeout {
             more += &format!("; {set} statement_timeout = 0");
         }
+        more += &format!("; {}", lift_transaction_timeout(scope));
         if let Scope::Session = scope {
             more += "; set default_transaction_read_only = on";
         }
@@ -46,6 +47,15 @@ impl SessionSettings {
             literal(application),
         )
     }
+}
+
+/// Disables the `transaction_timeout` of PostgreSQL 17 and later, and returns no row. The library has its own timeouts, and the server's would
+/// end every retry of a decision that takes longer.
+pub(crate) fn lift_transaction_timeout(scope: Scope) -> String {
+    let (name, is_local) = ("transaction_timeout", matches!(scope, Scope::Transaction));
+    format!(
+        "select where case when current_setting('{name}', true) <> '0' then set_config('{name}', '0', {is_local}) is null end"
+    )
 }
 
 /// A timeout in milliseconds. At least 1, because zero would disable it.

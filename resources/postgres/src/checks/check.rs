@@ -2,11 +2,13 @@
 
 use tokio_postgres::error::SqlState;
 use unanimo_sql::WrongSetting;
+use unanimo_sql::check::{POSTGRES_SETTINGS, UnsafeServer, refuse};
 
 use super::error::ServerError;
 use super::tables::create_all;
 use crate::connections::connection::{Connection, column};
-use crate::connections::failure::has_code;
+use crate::connections::driver::Driver;
+use crate::connections::failure::{Failure, has_code};
 use crate::limits::{ConnectionLimit, Limits, ProcessDemand, SLOTS};
 use crate::names::identifier;
 use crate::options::PostgresOptions;
@@ -31,20 +33,20 @@ pub(crate) async fn check(
     options: &mut PostgresOptions,
 ) -> Result<CheckedServer, ServerError> {
     let query = "select current_setting('server_version_num'), current_setting('max_prepared_transactions'), \
-                 current_setting('synchronous_commit'), pg_is_in_recovery(), current_setting('fsync'), \
+                 current_setting('synchronous_commit'), pg_is_in_recovery(), \
                  session_user, current_setting('server_version'), current_setting('max_connections'), \
                  current_setting('superuser_reserved_connections'), current_setting('default_transaction_read_only'), \
                  current_setting('reserved_connections', true)";
     let rows = connection.rows(query).await?;
     let value = |index| column(rows.first(), index).to_owned();
     // The settings of a role apply only to sessions that log in as this role.
-    let user = identifier(&value(5));
+    let user = identifier(&value(4));
     let number = |index| value(index).parse().unwrap_or(0);
     let limits = Limits {
         slots: number(1),
-        connections: (!connection.is_pooled).then(|| number(7)),
+        connections: (!connection.is_pooled).then(|| number(6)),
         // The second setting exists from PostgreSQL 16 on.
-        reserved_connections: number(8) + number(10),
+        reserved_connections: number(7) + number(9),
         connection_limits: connection_limits(connection).await?,
     };
     limits.fit_default_pools(options);
@@ -54,36 +56,36 @@ pub(crate) async fn check(
     if number(0) < MIN_VERSION {
         add(
             "server_version",
-            value(6),
+            value(5),
             "use PostgreSQL 13 or later".to_owned(),
         );
     }
-    if value(2) == "off" {
+    // The library overrides this setting, but behind a pooler it cannot do so for `COMMIT PREPARED`.
+    if value(2) == "off" && connection.is_pooled {
         let remedy = format!(
             "a standby may lack committed transactions. Run `alter role {user} set synchronous_commit = on`"
         );
         add("synchronous_commit", value(2), remedy);
     }
-    if value(9) == "on" {
+    if value(8) == "on" {
         let remedy = format!(
             "the server would refuse every change. If the database is demoted or being moved, connect to its successor. Otherwise run \
              `alter role {user} set default_transaction_read_only = off`"
         );
-        add("default_transaction_read_only", value(9), remedy);
+        add("default_transaction_read_only", value(8), remedy);
     }
     if value(3) == "t" {
         let remedy = "the server is a standby and is read-only. Connect to the primary, or list all hosts with \
                       target_session_attrs=read-write";
         add("in_recovery", "on".to_owned(), remedy.to_owned());
     }
+    let unsafe_settings = connection.rows(POSTGRES_SETTINGS).await?;
+    let pair = |row| (column(Some(row), 0).to_owned(), column(Some(row), 1).to_owned());
+    if let Err(UnsafeServer(settings)) = refuse(unsafe_settings.iter().map(pair)) {
+        wrong.extend(settings);
+    }
     if wrong.iter().any(|setting| setting.name != SLOTS) {
         return Err(ServerError::Settings(wrong));
-    }
-    if value(4) == "off" {
-        tracing::warn!(
-            "fsync is off at the PostgreSQL server: a power failure loses promises and commits. Run `alter system \
-            set fsync = on` and `select pg_reload_conf()`"
-        );
     }
     if !options.shares_journal {
         check_timeline(connection).await?;
@@ -93,6 +95,16 @@ pub(crate) async fn check(
         no_slots: wrong.pop(),
         limits,
     })
+}
+
+/// Checks the server of a new connection for operations, because a failover may lead to another one. Decisions need no check: they make no
+/// new promise, and refusing them would keep rows locked.
+pub(crate) async fn check_durability<D: Driver>(connection: &mut D::Connection) -> Result<(), Failure> {
+    let row = D::run(connection, POSTGRES_SETTINGS)
+        .await
+        .map_err(Failure::of::<D>)?;
+    let setting = <[String; 2]>::try_from(row).ok().map(Into::into);
+    refuse(setting).map_err(|error| Failure::Refused(error.to_string()))
 }
 
 /// Reads the key of the participant's row in the shared journal, and warns if the key has no bucket, which is slow.

@@ -8,6 +8,7 @@ use unanimo_participant::database::log_sql_fault;
 use unanimo_participant::{ResourceError, TransactionId};
 use unanimo_sql::postgres::error_codes::TRANSACTION_TIMEOUTS;
 pub(crate) use unanimo_sql::postgres::error_codes::{has_code, has_state, is_read_only};
+use unanimo_sql::redact::{postgres_message, redacted_chain};
 
 use super::driver::{BoxError, Cause, Driver};
 
@@ -30,7 +31,8 @@ impl Failure {
             Some(Cause::Connection) => Self::Unavailable(error),
             Some(Cause::Server { code, message, .. }) => {
                 // Omits the error's details, which may contain data of other customers.
-                let text = format!("{message} ({code})");
+                let (message, suffix) = (postgres_message(&code, message), format!(" ({code})"));
+                let text = format!("{}{suffix}", message.trim_end_matches(&suffix));
                 match classify(&code) {
                     ErrorClass::Unavailable if has_wrong_parameters::<D>(&*error) => Self::Refused(text),
                     ErrorClass::Unavailable => Self::Unavailable(error),
@@ -40,7 +42,7 @@ impl Failure {
                     ErrorClass::Busy | ErrorClass::Refused => Self::Refused(format!("{BUSY} {text}")),
                 }
             }
-            None => Self::Refused(unanimo_core::error_chain(&*error)),
+            None => Self::Refused(redacted_chain(&*error)),
         }
     }
 

@@ -13,6 +13,7 @@ use crate::branch::begin::SessionStart;
 use crate::branch::branches::{Branches, Call};
 use crate::branch::session::Session;
 use crate::branch::settings::SessionSettings;
+use crate::checks::check::check_durability;
 use crate::checks::failover::FailoverCheck;
 use crate::connections::driver::Driver;
 use crate::connections::failure::Failure;
@@ -176,12 +177,18 @@ impl<D: Driver> Sessions<D> {
                     continue;
                 }
             }
-            let start = self.start(lease, self.settings, transaction);
+            let mut start = self.start(lease, self.settings, transaction);
             let call = self.branches.call(transaction, start.application.clone());
             let lock = self
                 .shares_journal()
                 .then(|| self.server.names.lock_key(transaction));
-            match timeout_at(deadline, start.begin(lock))
+            let beginning = async {
+                if start.lease.is_new {
+                    check_durability::<D>(&mut start.lease.connection).await?;
+                }
+                start.begin(lock).await
+            };
+            match timeout_at(deadline, beginning)
                 .await
                 .map_err(|_| self.begin_timeout_error())?
             {

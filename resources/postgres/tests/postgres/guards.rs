@@ -178,6 +178,29 @@ async fn refusals_say_whether_a_retry_may_succeed() {
     assert!(reason.contains("malformed operation"), "{reason}");
 }
 
+#[tokio::test]
+async fn a_refusal_quotes_no_data() {
+    async fn as_text(sql: &mut Connection, script: Script) -> Result<Vote, BoxError> {
+        Ok(run(sql, script)
+            .await
+            .map_err(|error| unanimo_core::error_chain(&*error))?)
+    }
+    let world = World::new("private_rows").await;
+    world
+        .run("alter table seats add constraint positive check (seat > 0)")
+        .await;
+    let postgres = world.start().await;
+    let violation = "insert into seats values (-1, 'card 4111')";
+    for (service, statement, expected) in [
+        (&postgres, violation, "\"positive\" (23514)"),
+        (&postgres, "insert into seats values ('card 4111')", "(22P02)"),
+        (&postgres.clone().operation(as_text), violation, "\"positive\""),
+    ] {
+        let reason = no(service, 1, Script::new(&[statement]).bytes()).await;
+        assert!(reason.contains(expected) && !reason.contains("4111"), "{reason}");
+    }
+}
+
 /// Hides the type of an error, as `anyhow` and `#[error(transparent)]` do.
 #[derive(Debug)]
 struct Transparent(BoxError);

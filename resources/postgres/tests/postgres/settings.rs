@@ -49,7 +49,7 @@ async fn a_stalled_start_check_times_out() {
 async fn wrong_settings_are_reported_with_their_remedies() {
     let world = World::new("wrong_settings").await;
     let mut options = world.options();
-    let wrong = "-csynchronous_commit%3Doff%20-cdefault_transaction_read_only%3Don%20-c";
+    let wrong = "-cdefault_transaction_read_only%3Don%20-c";
     options.url = options.url.replace("-c", wrong);
     options.connections = CONNECTIONS;
     let error = connect_error(options).await;
@@ -57,18 +57,56 @@ async fn wrong_settings_are_reported_with_their_remedies() {
         panic!("{error}");
     };
     let names: Vec<_> = wrong.iter().map(|wrong| wrong.name).collect();
-    let expected = [
-        "max_connections",
-        "synchronous_commit",
-        "default_transaction_read_only",
-    ];
+    let expected = ["max_connections", "default_transaction_read_only"];
     assert_eq!(names, expected);
     let error = error.to_string();
     assert!(error.contains("or lower PostgresOptions::connections"), "{error}");
     assert!(
-        error.contains("alter role \"postgres\" set synchronous_commit = on"),
+        error.contains("alter role \"postgres\" set default_transaction_read_only = off"),
         "{error}"
     );
+}
+
+#[tokio::test]
+async fn a_server_without_fsync_is_refused_at_the_start_and_after_a_restart() {
+    let mut server = PostgresServer::start(&fresh_folder(), &[("max_prepared_transactions", "20")]).unwrap();
+    let world = World::at(&server.url("postgres"), "without_fsync").await;
+    let running = world.start().await;
+    let redo = yes(&running, 1, take_seat(1)).await;
+    server.set(&[("fsync", "off")]);
+    server.restart().unwrap();
+    let error = connect_error(world.options()).await.to_string();
+    assert!(error.contains("alter system set fsync = on"), "{error}");
+    commit(&running, 1, redo).await;
+    let error = running
+        .prepare(transaction(2), take_seat(2))
+        .await
+        .unwrap_err()
+        .to_string();
+    assert!(error.contains("fsync is off"), "{error}");
+}
+
+/// PostgreSQL has `transaction_timeout` from version 17 on.
+#[tokio::test]
+async fn unsafe_defaults_of_the_user_are_overridden() {
+    let world = World::new("unsafe_defaults").await;
+    let prepare = "create role unsafe_defaults login superuser; alter role unsafe_defaults set synchronous_commit = off;
+        do $$ begin if current_setting('transaction_timeout', true) is not null then
+            alter role unsafe_defaults set transaction_timeout = '1h'; end if; end $$";
+    world.run(prepare).await;
+    let mut options = world.options();
+    options.url = options.url.replace("postgres@", "unsafe_defaults@");
+    let postgres = world.start_with(options).await;
+    let check = "create function check_settings() returns trigger language plpgsql as $$ begin
+            assert current_setting('synchronous_commit') = 'on' and coalesce(current_setting('transaction_timeout', true), '0') = '0';
+            return null; end $$;
+        create trigger checked after insert or update on unanimo_marks for each row execute function check_settings()";
+    world.run(check).await;
+    let redo = yes(&postgres, 1, take_seat(1)).await;
+    // The repeated commit updates the mark, on a connection for decisions.
+    for _ in 0..2 {
+        postgres.commit(transaction(1), redo.clone()).await.unwrap();
+    }
 }
 
 #[tokio::test]
