@@ -11,6 +11,7 @@ use http::{HeaderMap, HeaderValue};
 use tokio::time::{Instant, sleep};
 use tonic::{Code, Status};
 use tower::{Layer, Service};
+use unanimo_core::mutants::{self, Mutant};
 use unanimo_core::table::Level;
 use unanimo_core::{
     CallNumber, ClusterId, Decision, EarlierCall, Generation, Members, ParticipantId, Receipt, Receipts,
@@ -480,7 +481,7 @@ impl CallGuard {
         progress.calls_begun += 1;
         headers.insert(CONTEXT_KEY, context);
         // Below this level a leader may drop the receipts, and a participant that holds numbered calls would vote No.
-        if shared.level >= Level::RECEIPTS {
+        if shared.level >= Level::RECEIPTS && !mutants::is_on(Mutant::F4) {
             headers.insert(CALL_KEY, progress.calls_begun.into());
         }
         continue_trace(headers);

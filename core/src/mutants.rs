@@ -52,6 +52,7 @@ pub enum Mutant {
     F1,
     F2,
     F3,
+    F4,
     F5,
 }
 
@@ -125,7 +126,7 @@ impl Mutant {
     ];
 
     /// The mutants of the full-stack simulation.
-    pub const FULL_STACK: [Self; 4] = [Self::F1, Self::F2, Self::F3, Self::F5];
+    pub const FULL_STACK: [Self; 5] = [Self::F1, Self::F2, Self::F3, Self::F4, Self::F5];
 
     /// The mutant with this name, such as `M4`.
     pub fn named(name: &str) -> Option<Self> {
@@ -184,6 +185,7 @@ impl Mutant {
             Self::F1 => "a leader resumes its term after a restart",
             Self::F2 => "dead connections are not detected",
             Self::F3 => "a stream to another node is connected before there is anything to send",
+            Self::F4 => "a client does not number the calls of an interactive transaction",
             Self::F5 => "a process answers a Commit without reading the journal that it shares with others",
         }
     }

@@ -15,7 +15,7 @@ use crate::outcome::Outcome;
 use crate::plan::Fault;
 
 /// Coverage counters. A counter that is still zero after many seeds shows that the runs never exercise its event.
-const COUNTERS: [&str; 34] = [
+const COUNTERS: [&str; 37] = [
     "another_request_refused",
     "outcome_queried",
     "branch_aborted",
@@ -31,13 +31,16 @@ const COUNTERS: [&str; 34] = [
     "failed_write_of_a_table",
     "in_doubt_after_a_restart",
     "inquiry",
+    "interactive_committed",
     "leader_changed",
     "operation_repeated_at_a_peer",
     "power_loss_at_end",
     "power_lost_in_the_middle_of_work",
     "promise_ended_by_a_peer",
     "promise_restored",
+    "receipt_refused",
     "refused_by_a_service",
+    "repeated_call_refused",
     "snapshot_taken",
     "stopped_after_a_failed_sync",
     "submitted_again",

@@ -10,16 +10,18 @@ use unanimo_core::mutants::Mutant;
 use crate::batch::{SeedResult, run_seed};
 
 /// The mutants that are tested unless `--only` is given.
-const DEFAULT_MUTANTS: [Mutant; 9] = [
+const DEFAULT_MUTANTS: [Mutant; 11] = [
     Mutant::F1,
     Mutant::F2,
     Mutant::F3,
+    Mutant::F4,
     Mutant::F5,
     Mutant::M1,
     Mutant::M8,
     Mutant::M9,
     Mutant::M11,
     Mutant::M26,
+    Mutant::M38,
 ];
 
 #[derive(Debug, Args)]

@@ -262,10 +262,23 @@ impl ResourceManager for Bank {
             self.trace(transaction, "is refused: insufficient funds");
             return no("not enough");
         }
-        shared.holds.insert(transaction, changes);
+        let held = shared.holds.entry(transaction).or_default();
+        for (account, by) in changes.0 {
+            *held.0.entry(account).or_default() += by;
+        }
+        let redo = held.encode();
         drop(shared);
         self.trace(transaction, "is prepared");
-        Ok(Preparation::Yes { redo: operation })
+        Ok(Preparation::Yes { redo })
+    }
+
+    async fn extend(
+        &self,
+        transaction: TransactionId,
+        _: Bytes,
+        operation: Bytes,
+    ) -> Result<Preparation, ResourceError> {
+        self.prepare(transaction, operation).await
     }
 
     async fn commit(&self, transaction: TransactionId, redo: Bytes) -> Result<Durable, ResourceError> {

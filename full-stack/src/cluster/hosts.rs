@@ -11,6 +11,7 @@ use unanimo_participant::{DiskExecutor, Participant, ParticipantOptions, Parts a
 
 use super::bank::Bank;
 use super::machine::Machine;
+use super::teller;
 use crate::database::Session;
 use crate::decision_observer::{DecisionObserver, WatchedTable};
 use crate::draw::SeededRng;
@@ -148,7 +149,7 @@ async fn run_participant(
         random: rng.number() as u32,
         writing: DiskExecutor::SlowTasks(plan.disk_pause.1),
     };
-    let incoming = listen().await?;
+    let (incoming, notes) = (listen().await?, decided.notes());
     let (participant, bank) = match (machine.database.clone(), machine.store.clone()) {
         (Some(database), _) => {
             options.data = None;
@@ -167,7 +168,11 @@ async fn run_participant(
     };
     machine.set_participant(participant.clone(), bank);
     participant
-        .serve_incoming(incoming, std::future::pending())
+        .serve_incoming_with(
+            incoming,
+            teller::routes(&participant, notes),
+            std::future::pending(),
+        )
         .await?;
     Ok(())
 }

@@ -14,6 +14,7 @@ use unanimo_proto::transport::Clock;
 use super::bank::Changes;
 use super::history::Answer;
 use super::hosts::CLUSTER;
+use super::interactive;
 use super::ledger::Ledger;
 use crate::draw::SeededRng;
 use crate::environment::clock::HostClock;
@@ -42,7 +43,7 @@ pub(crate) struct Initiator {
     pub(crate) signals: Signals,
 }
 
-type Branches = BTreeMap<ParticipantId, Changes>;
+pub(super) type Branches = BTreeMap<ParticipantId, Changes>;
 
 impl Initiator {
     /// Submits transactions until the faults are over, then retries most of those with an unknown outcome, and submits new transactions
@@ -102,6 +103,9 @@ impl Initiator {
         open: &mut BTreeMap<TransactionId, Branches>,
     ) {
         let (transaction, branches) = self.generate_transaction(rng);
+        if rng.with_probability(20) {
+            return interactive::transact(self, client, rng, &branches).await;
+        }
         let timeout = match rng.between(0, 9) {
             0 => Duration::from_millis(rng.between(5, 200)),
             1..=4 => Duration::from_millis(rng.between(300, 2_000)),
@@ -267,7 +271,7 @@ async fn call(client: &Client, transaction: TransactionId, branches: &Branches, 
     }
 }
 
-fn answer_of(decision: Decision) -> Answer {
+pub(super) fn answer_of(decision: Decision) -> Answer {
     match decision {
         Decision::Commit => Answer::Committed,
         Decision::Abort(reason) => Answer::Aborted(reason.to_string()),

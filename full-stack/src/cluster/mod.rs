@@ -4,6 +4,8 @@ pub(crate) mod bank;
 pub(crate) mod history;
 pub(crate) mod hosts;
 pub(crate) mod initiator;
+mod interactive;
 pub(crate) mod ledger;
 pub(crate) mod machine;
 pub(crate) mod observer;
+mod teller;

@@ -81,7 +81,7 @@ pub(super) fn of(mutant: Mutant) -> Vec<Detector> {
         Mutant::M37 | Mutant::M38 => vec![Detector::test("unanimo-core", "model", "calls::")],
         Mutant::F1 => vec![raft("raft_config::")],
         // Left to the full-stack simulation, which finds these bugs sooner than runs with real connections.
-        Mutant::F2 | Mutant::F3 | Mutant::F5 => Vec::new(),
+        Mutant::F2 | Mutant::F3 | Mutant::F4 | Mutant::F5 => Vec::new(),
     }
 }
 
