@@ -15,6 +15,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tokio_postgres::Row as SqlRow;
 use tokio_postgres::types::{FromSqlOwned, ToSql};
+use unanimo_sql::check::{POSTGRES_SETTINGS, refuse};
 use unanimo_sql::postgres::connector::Connector;
 use unanimo_sql::postgres::sql::Sql;
 use unanimo_sql::{BoxError, Dialect, POSTGRES_READ_COMMITTED, with_timeout};
@@ -158,6 +159,10 @@ impl PostgresDatabase {
         if connector.is_pooled() {
             return Err(RelayError::Pooled);
         }
+        let checking = async { check_server(&connector.connect().await?).await };
+        with_timeout(TIMEOUT, checking)
+            .await
+            .map_err(RelayError::Database)?;
         Ok(Self {
             connector: Arc::new(connector),
             source: options.source.clone(),
@@ -167,6 +172,8 @@ impl PostgresDatabase {
 
     pub(crate) async fn connect(&self) -> Result<PostgresOutbox, BoxError> {
         let sql = with_timeout(TIMEOUT, self.connector.connect()).await?;
+        // A failover may have led to another server.
+        with_timeout(TIMEOUT, check_server(&sql)).await?;
         let settings = format!(
             "{POSTGRES_READ_COMMITTED}; set idle_in_transaction_session_timeout = {}",
             IDLE_TIMEOUT.as_millis()
@@ -177,6 +184,12 @@ impl PostgresDatabase {
             source: self.source.clone(),
         })
     }
+}
+
+/// Refuses a server that could lose the commit of a message that the relay has sent.
+async fn check_server(sql: &Sql) -> Result<(), BoxError> {
+    let rows = sql.client().query_typed(POSTGRES_SETTINGS, &[]).await?;
+    Ok(refuse(rows.iter().map(|row| (row.get(0), row.get(1))))?)
 }
 
 /// A connection to the database of an outbox.
