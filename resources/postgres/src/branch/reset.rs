@@ -29,6 +29,9 @@ const RESTORE_CONSTRAINTS: &str = "set constraints all deferred; do $$ declare n
      where condeferrable and not condeferred and has_schema_privilege(connamespace, 'usage')); \
      begin if names is not null then execute 'set constraints ' || names || ' immediate'; end if; end $$";
 
+/// `reset all` covers neither.
+const RESET_ROLE: &str = "reset session authorization; reset role";
+
 /// Removes what only an ordinary commit would keep. `PREPARE TRANSACTION` refuses a transaction that has made either.
 const DISCARD: &str = "discard temp; unlisten *";
 
@@ -49,8 +52,8 @@ impl Reset {
     /// For a session that belongs to its connection.
     pub(super) fn direct(settings: SessionSettings, application: &str, role: Option<&str>) -> Self {
         Self {
-            role: role.map_or("reset role".to_owned(), |role| {
-                format!("set role {}", identifier(role))
+            role: role.map_or(RESET_ROLE.to_owned(), |role| {
+                format!("{RESET_ROLE}; set role {}", identifier(role))
             }),
             session: settings.to_sql(Scope::Session, application),
             loan: String::new(),
@@ -60,7 +63,7 @@ impl Reset {
     /// For a pooler's session. `session` is the result of [`READ_POOLER_SETTINGS`].
     pub(super) fn pooled(settings: SessionSettings, application: &str, session: String) -> Self {
         Self {
-            role: "reset role".to_owned(),
+            role: RESET_ROLE.to_owned(),
             session,
             loan: settings.to_sql(Scope::Transaction, application),
         }

@@ -10,7 +10,7 @@ use crate::support::{Plan, Script, World, commit, no, transaction, vote, yes};
 const CHECK: &str = "do $$ begin
     assert coalesce(current_setting('app.tenant', true), '') = '', 'setting';
     assert to_regclass('seats') is not null, 'search_path';
-    assert current_user = session_user, 'role';
+    assert current_user = session_user and session_user !~ '^pg_', 'role';
     assert current_setting('lock_timeout') not in ('0', '7s'), 'lock_timeout';
     assert to_regclass('pg_temp.leftover') is null, 'temporary table';
     assert not exists (select from pg_cursors where name = 'leftover'), 'cursor';
@@ -19,13 +19,14 @@ const CHECK: &str = "do $$ begin
     end $$";
 
 /// Changes the session for longer than the transaction.
-const LITTER: [&str; 6] = [
+const LITTER: [&str; 7] = [
     "declare leftover cursor with hold for select 1",
     "select pg_advisory_lock(pg_backend_pid(), 7)",
     "set app.tenant = 'a'",
     "set lock_timeout = '7s'",
     "set search_path = public",
-    "set role pg_monitor",
+    "set session authorization pg_monitor",
+    "set role pg_read_all_stats",
 ];
 
 fn one_connection(world: &World) -> PostgresOptions {
