@@ -2,5 +2,8 @@
 //!
 //! Each adapter's test program includes this module. Its `support` starts the server, and its `dialect` has the SQL that differs.
 
+pub(crate) mod cluster;
+mod hold_processes;
 pub(crate) mod holds;
 mod reservations;
+mod similar_names;

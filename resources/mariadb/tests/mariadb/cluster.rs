@@ -3,17 +3,14 @@
 use std::time::Duration;
 
 use futures::future::join_all;
-use local_processes::{NodeConfig, PortBlock, Processes};
 use serde::{Deserialize, Serialize};
-use tempfile::TempDir;
-use tokio::net::TcpListener;
 use tokio::time::timeout;
 use unanimo_client::{AbortReason, Client, ClientOptions, Decision, Operation, TcpConnector};
-use unanimo_coordinator::Config;
 use unanimo_mariadb::mysql_async::prelude::Queryable as _;
 use unanimo_mariadb::{BoxError, MariaDb, MariaDbOptions, Reservation, Sql, Vote};
-use unanimo_participant::{Participant, ParticipantOptions, Preparation, ResourceManager};
+use unanimo_participant::{ParticipantOptions, Preparation, ResourceManager as _};
 
+pub(crate) use crate::suite::cluster::Shop;
 use crate::support::{TIMEOUT, World, connect_with_retry, connect_xa, numbers};
 
 #[derive(Deserialize, Serialize)]
@@ -62,66 +59,6 @@ pub(crate) fn database_options(url: &str, participant: &ParticipantOptions) -> M
 pub(crate) async fn connect(url: &str, participant: &ParticipantOptions) -> MariaDb {
     let options = database_options(url, participant);
     connect_with_retry(|| MariaDb::connect_with(options.clone())).await
-}
-
-/// A cluster of one coordinator.
-pub(crate) struct Shop {
-    folder: TempDir,
-    ports: PortBlock,
-}
-
-impl Shop {
-    pub(crate) async fn start() -> Self {
-        let shop = Self {
-            folder: tempfile::tempdir().unwrap(),
-            ports: PortBlock::claim().unwrap(),
-        };
-        let (folder, address) = (shop.folder.path(), shop.ports.address(0));
-        let processes = Processes::<&str>::new(folder);
-        let config = NodeConfig {
-            cluster: "shop",
-            node: 1,
-            listen: &address,
-            data: &folder.join("coordinator"),
-            peers: vec![(1, address.clone())],
-            // Long timeouts, because votes may wait for many other steps of a test, or for the restart of a server with a stalled disk.
-            settings: "limits = { voting_timeout_ms = 600000, longest_voting_timeout_ms = 600000 }"
-                .parse()
-                .unwrap(),
-        };
-        let config = Config::load(&processes.write_config("coordinator", config).unwrap()).unwrap();
-        tokio::spawn(unanimo_coordinator::run(config, std::future::pending()));
-        shop
-    }
-
-    pub(crate) fn options(&self, name: &str, port: u16) -> ParticipantOptions {
-        let (cluster, data) = ("shop".parse().unwrap(), self.folder.path().join(name));
-        let (name, address) = (name.parse().unwrap(), self.ports.address(port));
-        let mut options = ParticipantOptions::new(cluster, name, address, [self.ports.address(0)], data);
-        // A short maximum backoff, because marks are deleted only after thirty times this duration.
-        options.retry_pause_max = Duration::from_millis(10);
-        options
-    }
-
-    /// Serves a participant. Returns when the cluster has confirmed it.
-    pub(crate) async fn serve(
-        &self,
-        options: ParticipantOptions,
-        manager: impl ResourceManager,
-    ) -> Participant {
-        let listener = TcpListener::bind(&options.address).await.unwrap();
-        let participant = Participant::start(options, manager).await.unwrap();
-        let serving = participant.clone();
-        tokio::spawn(async move { serving.serve(listener, std::future::pending()).await });
-        while !participant.statistics().registered {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-        participant
-    }
-
-    pub(crate) fn client(&self) -> Client {
-        Client::connect("shop".parse().unwrap(), [self.ports.address(0)]).unwrap()
-    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

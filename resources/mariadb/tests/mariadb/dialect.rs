@@ -1,8 +1,11 @@
 //! What the suite for all databases needs of MariaDB and MySQL.
 
-use unanimo_participant::Bytes;
+use mysql_async::prelude::Queryable as _;
+pub(crate) use unanimo_mariadb::MariaDbOptions as Options;
+use unanimo_mariadb::{MariaDb, Reservations, Xa};
+use unanimo_participant::{Bytes, ParticipantOptions};
 
-use crate::support::{Script, Scripts, World};
+use crate::support::{Script, Scripts, TIMEOUT, World, connect_with_retry};
 pub(crate) use crate::support::{is_check_violation, numbers};
 
 pub(crate) type Holds = unanimo_mariadb::Holds<Scripts>;
@@ -21,7 +24,44 @@ pub(crate) fn plan([reserve, confirm, cancel]: [&[&str]; 3]) -> Bytes {
     script.bytes()
 }
 
+/// The resource manager of a service with reservations. Its timeouts equal the cluster's voting timeout.
+pub(crate) async fn connect_reserving(url: &str, participant: &ParticipantOptions) -> Reservations<Scripts> {
+    let mut options = Options::new(url, participant);
+    (options.operation_timeout, options.lock_timeout) = (10 * TIMEOUT, 10 * TIMEOUT);
+    connect_with_retry(|| MariaDb::connect_with(options.clone()))
+        .await
+        .reservation(Scripts)
+}
+
+/// An operation for a prepared transaction.
+pub(crate) fn operation(statements: &[&str]) -> Bytes {
+    Script::new(statements).bytes()
+}
+
+/// An open transaction that keeps the locks of a statement.
+pub(crate) struct RowLock(mysql_async::Conn);
+
+impl RowLock {
+    pub(crate) async fn take(world: &World, statement: &str) -> Self {
+        let mut connection = world.connect().await;
+        connection
+            .query_drop(format!("start transaction; {statement}"))
+            .await
+            .unwrap();
+        Self(connection)
+    }
+
+    pub(crate) async fn release(mut self) {
+        self.0.query_drop("commit").await.unwrap();
+    }
+}
+
 impl World {
+    /// The resource manager of a newly started service with prepared transactions.
+    pub(crate) async fn preparing_with(&self, options: Options) -> Xa {
+        self.xa_with(options).await
+    }
+
     /// Every world has its stock.
     pub(crate) async fn with_stock(name: &str) -> Self {
         Self::new(name).await

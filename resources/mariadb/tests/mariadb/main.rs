@@ -16,7 +16,6 @@ mod dialect;
 mod dropped_statements;
 mod fencing;
 mod group_commit;
-mod hold_processes;
 mod holds;
 mod interactive;
 mod journal;
@@ -30,7 +29,6 @@ mod reserving_processes;
 mod settings;
 #[path = "../../../postgres/tests/postgres/silent_proxy.rs"]
 mod silent_proxy;
-mod similar_names;
 mod stray_commits;
 #[path = "../../../suite/mod.rs"]
 mod suite;

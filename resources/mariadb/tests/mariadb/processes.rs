@@ -2,33 +2,22 @@
 
 use std::time::Duration;
 
-use tokio::net::TcpListener;
-use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;
-use unanimo_client::{Decision, Operation, SubmitError};
+use unanimo_client::{Decision, SubmitError};
 use unanimo_mariadb::mysql_async::Conn;
 use unanimo_mariadb::mysql_async::prelude::Queryable as _;
 use unanimo_mariadb::{MariaDb, MariaDbOptions};
-use unanimo_participant::{Bytes, Participant, ParticipantOptions};
+use unanimo_participant::{Bytes, ParticipantOptions};
 
-use crate::cluster::Shop;
+pub(crate) use crate::suite::cluster::Process;
+use crate::suite::cluster::{Shop, submit_bytes};
 use crate::support::{Script, Scripts, TIMEOUT, World, connect_with_retry, take_lamp};
-
-/// A simulated process of a service, with a separate runtime.
-pub(crate) struct Process {
-    runtime: Runtime,
-    pub(crate) participant: Participant,
-}
 
 impl Process {
     /// Starts a process. Returns when it is registered.
     pub(crate) async fn start(url: &str, options: ParticipantOptions) -> Self {
         let process = Self::start_unregistered(url, options).await;
-        let deadline = tokio::time::Instant::now() + TIMEOUT;
-        while !process.participant.statistics().registered {
-            assert!(tokio::time::Instant::now() < deadline, "registration timed out");
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
+        process.wait_until_registered().await;
         process
     }
 
@@ -37,68 +26,17 @@ impl Process {
         let mut database = MariaDbOptions::new(url, &options);
         // Both timeouts equal the cluster's voting timeout.
         (database.operation_timeout, database.lock_timeout) = (10 * TIMEOUT, 10 * TIMEOUT);
-        let runtime = tokio::runtime::Builder::new_multi_thread()
-            .worker_threads(1)
-            .enable_all()
-            .build()
-            .unwrap();
-        let starting = runtime.spawn(async move {
-            let listener = listen(&options.address).await;
+        Self::spawn(options, async move {
             let server = connect_with_retry(|| MariaDb::connect_with(database.clone())).await;
-            let manager = server.reservation(Scripts);
-            let participant = Participant::start(options, manager).await.unwrap();
-            let serving = participant.clone();
-            tokio::spawn(async move { serving.serve(listener, std::future::pending()).await });
-            participant
-        });
-        let participant = starting.await.unwrap();
-        Self { runtime, participant }
-    }
-
-    /// Runs a future in this process.
-    pub(crate) async fn run<T: Send + 'static>(&self, work: impl Future<Output = T> + Send + 'static) -> T {
-        self.runtime.spawn(work).await.unwrap()
-    }
-
-    /// Stops the process immediately, and closes its connections, like a `kill -9`.
-    pub(crate) fn kill(self) {
-        self.runtime.shutdown_background();
-    }
-}
-
-impl Shop {
-    /// Options for a process whose journal is in its database.
-    pub(crate) fn without_folder(&self, name: &str, port: u16) -> ParticipantOptions {
-        let with_folder = self.options(name, port);
-        let (cluster, name) = (with_folder.cluster, with_folder.name);
-        ParticipantOptions::without_folder(cluster, name, with_folder.address, with_folder.coordinators)
-    }
-}
-
-/// Binds an address that a killed process may still be releasing.
-async fn listen(address: &str) -> TcpListener {
-    let deadline = tokio::time::Instant::now() + TIMEOUT;
-    loop {
-        match TcpListener::bind(address).await {
-            Ok(listener) => return listener,
-            Err(error) => assert!(tokio::time::Instant::now() < deadline, "{error}"),
-        }
-        tokio::time::sleep(Duration::from_millis(5)).await;
+            server.reservation(Scripts)
+        })
+        .await
     }
 }
 
 /// Submits a transaction in a background task.
 pub(crate) fn submit(shop: &Shop, branches: &[(&str, Bytes)]) -> JoinHandle<Result<Decision, SubmitError>> {
-    let client = shop.client();
-    let branches = branches.iter();
-    let branches = branches
-        .map(|(name, operation)| (name.parse().unwrap(), Operation::new(operation.clone())))
-        .collect();
-    tokio::spawn(async move {
-        client
-            .submit(client.new_transaction(), branches, 10 * TIMEOUT)
-            .await
-    })
+    submit_bytes(shop, branches.iter().cloned())
 }
 
 /// Takes a sofa once the lock of [`lock_sofas`] is released. If `refuses` is set, the operation then fails.

@@ -1,19 +1,13 @@
 //! Two services on PostgreSQL, a real coordinator, and a client.
 
-use std::time::Duration;
-
 use futures::future::join_all;
-use local_processes::{NodeConfig, PortBlock, Processes};
 use serde::{Deserialize, Serialize};
-use tempfile::TempDir;
-use tokio::net::TcpListener;
-use unanimo_client::{Client, Decision, Operation};
-use unanimo_coordinator::Config;
-use unanimo_participant::{Participant, ParticipantOptions, ResourceManager};
+use unanimo_client::{Decision, Operation};
 use unanimo_postgres::{BoxError, Vote};
 
 use crate::driver::{Connection, Postgres, insert_order, take_item};
-use crate::support::{SLOTS, TIMEOUT, World};
+pub(crate) use crate::suite::cluster::Shop;
+use crate::support::{TIMEOUT, World};
 
 #[derive(Deserialize, Serialize)]
 pub(crate) struct ShopOrder {
@@ -30,67 +24,6 @@ pub(crate) async fn sell(sql: &mut Connection, item: String) -> Result<Vote, Box
     match take_item(sql, &item).await? {
         true => Ok(Vote::Yes),
         false => Ok(Vote::no(format!("there is no {item}"))),
-    }
-}
-
-/// A cluster of one coordinator.
-pub(crate) struct Shop {
-    folder: TempDir,
-    ports: PortBlock,
-}
-
-impl Shop {
-    pub(crate) async fn start() -> Self {
-        let shop = Self {
-            folder: tempfile::tempdir().unwrap(),
-            ports: PortBlock::claim().unwrap(),
-        };
-        let (folder, address) = (shop.folder.path(), shop.ports.address(0));
-        let processes = Processes::<&str>::new(folder);
-        let config = NodeConfig {
-            cluster: "shop",
-            node: 1,
-            listen: &address,
-            data: &folder.join("coordinator"),
-            peers: vec![(1, address.clone())],
-            // Long timeouts, because votes may wait for many other steps of a test, or for the restart of a server with a stalled disk.
-            settings: "limits = { voting_timeout_ms = 600000, longest_voting_timeout_ms = 600000 }"
-                .parse()
-                .unwrap(),
-        };
-        let config = Config::load(&processes.write_config("coordinator", config).unwrap()).unwrap();
-        tokio::spawn(unanimo_coordinator::run(config, std::future::pending()));
-        shop
-    }
-
-    pub(crate) fn options(&self, name: &str, port: u16) -> ParticipantOptions {
-        let (cluster, data) = ("shop".parse().unwrap(), self.folder.path().join(name));
-        let (name, address) = (name.parse().unwrap(), self.ports.address(port));
-        let mut options = ParticipantOptions::new(cluster, name, address, [self.ports.address(0)], data);
-        options.in_flight = SLOTS;
-        // Marks are deleted after thirty times the maximum backoff.
-        options.retry_pause_max = Duration::from_millis(10);
-        options
-    }
-
-    /// Serves a participant. Returns when the cluster has confirmed it.
-    pub(crate) async fn serve(
-        &self,
-        options: ParticipantOptions,
-        postgres: impl ResourceManager,
-    ) -> Participant {
-        let listener = TcpListener::bind(&options.address).await.unwrap();
-        let participant = Participant::start(options, postgres).await.unwrap();
-        let serving = participant.clone();
-        tokio::spawn(async move { serving.serve(listener, std::future::pending()).await });
-        while !participant.statistics().registered {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-        participant
-    }
-
-    pub(crate) fn client(&self) -> Client {
-        Client::connect("shop".parse().unwrap(), [self.ports.address(0)]).unwrap()
     }
 }
 

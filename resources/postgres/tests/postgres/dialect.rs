@@ -1,9 +1,11 @@
 //! What the suite for all databases needs of PostgreSQL.
 
-use unanimo_participant::Bytes;
+use unanimo_participant::{Bytes, ParticipantOptions};
+pub(crate) use unanimo_postgres::PostgresOptions as Options;
+use unanimo_postgres::Reservations;
 
-use crate::driver::Driver;
-use crate::support::{Plan, Plans, World};
+use crate::driver::{Driver, Postgres};
+use crate::support::{Plan, Plans, Script, TIMEOUT, World, connect};
 
 pub(crate) type Holds = unanimo_postgres::Holds<Plans, Driver>;
 
@@ -25,7 +27,45 @@ pub(crate) fn is_check_violation(reason: &str) -> bool {
     reason.contains("23514")
 }
 
+/// The resource manager of a service with reservations. Its timeouts equal the cluster's voting timeout.
+pub(crate) async fn connect_reserving(
+    url: &str,
+    participant: &ParticipantOptions,
+) -> Reservations<Plans, Driver> {
+    let mut options = Options::new(url, participant);
+    (options.operation_timeout, options.lock_timeout) = (10 * TIMEOUT, 10 * TIMEOUT);
+    Postgres::connect_with(options).await.unwrap().reservation(Plans)
+}
+
+/// An operation for a prepared transaction.
+pub(crate) fn operation(statements: &[&str]) -> Bytes {
+    Script::new(statements).bytes()
+}
+
+/// An open transaction that keeps the locks of a statement.
+pub(crate) struct RowLock(tokio_postgres::Client);
+
+impl RowLock {
+    pub(crate) async fn take(world: &World, statement: &str) -> Self {
+        let connection = connect(&world.url).await;
+        connection
+            .batch_execute(&format!("begin; {statement}"))
+            .await
+            .unwrap();
+        Self(connection)
+    }
+
+    pub(crate) async fn release(self) {
+        self.0.batch_execute("commit").await.unwrap();
+    }
+}
+
 impl World {
+    /// The resource manager of a newly started service with prepared transactions.
+    pub(crate) async fn preparing_with(&self, options: Options) -> Postgres {
+        self.start_with(options).await
+    }
+
     pub(crate) async fn run(&self, statements: &str) {
         self.client.batch_execute(statements).await.unwrap();
     }

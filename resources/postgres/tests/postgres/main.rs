@@ -39,7 +39,6 @@ mod documented;
 mod duplicate_names;
 mod failover;
 mod fencing;
-mod hold_processes;
 mod hot_rows;
 mod interactive_processes;
 mod journal;
@@ -60,7 +59,6 @@ mod records;
 mod reserving_processes;
 mod settings;
 mod silent_servers;
-mod similar_names;
 mod sweeps;
 mod why;
 

@@ -2,21 +2,14 @@
 
 use std::time::Duration;
 
-use tokio::net::TcpListener;
-use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;
-use unanimo_client::{Decision, Operation, SubmitError};
-use unanimo_participant::{Bytes, Participant, ParticipantOptions, ResourceManager, Statistics};
+use unanimo_client::{Decision, SubmitError};
+use unanimo_participant::{ParticipantOptions, ResourceManager};
 use unanimo_postgres::{Postgres, PostgresOptions};
 
-use crate::cluster::Shop;
-use crate::support::{Plan, Plans, Script, TIMEOUT, World, run};
-
-/// A simulated process of a service, with a separate runtime.
-pub(crate) struct Process {
-    runtime: Runtime,
-    pub(crate) participant: Participant,
-}
+use crate::suite::cluster::Shop;
+pub(crate) use crate::suite::cluster::{Process, submit_bytes};
+use crate::support::{Plan, Script, TIMEOUT, World, run};
 
 impl Process {
     /// Starts a process, and waits until the cluster has registered it.
@@ -24,11 +17,6 @@ impl Process {
         let process = Self::start_unregistered(url, options).await;
         process.wait_until_registered().await;
         process
-    }
-
-    /// Starts a process whose operations are `Plan` reservations, and waits until the cluster has registered it.
-    pub(crate) async fn start_reserving(url: &str, options: ParticipantOptions) -> Self {
-        Self::start_with(url, options, |postgres| postgres.reservation(Plans)).await
     }
 
     /// Starts a process with this resource manager, and waits until the cluster has registered it.
@@ -55,71 +43,10 @@ impl Process {
         let mut postgres = PostgresOptions::new(url, &options);
         // Both timeouts equal the cluster's voting timeout.
         (postgres.operation_timeout, postgres.lock_timeout) = (10 * TIMEOUT, 10 * TIMEOUT);
-        let runtime = tokio::runtime::Builder::new_multi_thread()
-            .worker_threads(1)
-            .enable_all()
-            .build()
-            .unwrap();
-        let starting = runtime.spawn(async move {
-            let listener = listen(&options.address).await;
-            let postgres = Postgres::connect_with(postgres).await.unwrap();
-            let participant = Participant::start(options, manager(postgres)).await.unwrap();
-            let serving = participant.clone();
-            tokio::spawn(async move { serving.serve(listener, std::future::pending()).await });
-            participant
-        });
-        let participant = starting.await.unwrap();
-        Self { runtime, participant }
-    }
-
-    async fn wait_until_registered(&self) {
-        self.wait_until(|statistics| statistics.registered).await;
-    }
-
-    pub(crate) async fn wait_until(&self, holds: fn(&Statistics) -> bool) {
-        let deadline = tokio::time::Instant::now() + TIMEOUT;
-        while !holds(&self.participant.statistics()) {
-            assert!(
-                tokio::time::Instant::now() < deadline,
-                "timed out: {:?}",
-                self.participant.statistics()
-            );
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-    }
-
-    /// Runs a future in this process.
-    pub(crate) async fn run<T: Send + 'static>(&self, work: impl Future<Output = T> + Send + 'static) -> T {
-        self.runtime.spawn(work).await.unwrap()
-    }
-
-    /// Stops the process immediately, and closes its connections, like a `kill -9`.
-    pub(crate) fn kill(self) {
-        self.runtime.shutdown_background();
-    }
-}
-
-impl Shop {
-    /// Options for a process whose journal is in its database.
-    pub(crate) fn without_folder(&self, name: &str, port: u16) -> ParticipantOptions {
-        let with_folder = self.options(name, port);
-        let (cluster, name) = (with_folder.cluster, with_folder.name);
-        let mut options =
-            ParticipantOptions::without_folder(cluster, name, with_folder.address, with_folder.coordinators);
-        options.in_flight = with_folder.in_flight;
-        options
-    }
-}
-
-/// Binds an address that a killed process may still be releasing.
-async fn listen(address: &str) -> TcpListener {
-    let deadline = tokio::time::Instant::now() + TIMEOUT;
-    loop {
-        match TcpListener::bind(address).await {
-            Ok(listener) => return listener,
-            Err(error) => assert!(tokio::time::Instant::now() < deadline, "{error}"),
-        }
-        tokio::time::sleep(Duration::from_millis(5)).await;
+        Self::spawn(options, async move {
+            manager(Postgres::connect_with(postgres).await.unwrap())
+        })
+        .await
     }
 }
 
@@ -127,22 +54,6 @@ async fn listen(address: &str) -> TcpListener {
 pub(crate) fn submit(shop: &Shop, branches: &[(&str, &Script)]) -> JoinHandle<Result<Decision, SubmitError>> {
     let branches = branches.iter();
     submit_bytes(shop, branches.map(|(name, script)| (*name, script.bytes())))
-}
-
-pub(crate) fn submit_bytes<'a>(
-    shop: &Shop,
-    branches: impl IntoIterator<Item = (&'a str, Bytes)>,
-) -> JoinHandle<Result<Decision, SubmitError>> {
-    let client = shop.client();
-    let branches = branches.into_iter();
-    let branches = branches
-        .map(|(name, operation)| (name.parse().unwrap(), Operation::new(operation)))
-        .collect();
-    tokio::spawn(async move {
-        client
-            .submit(client.new_transaction(), branches, 10 * TIMEOUT)
-            .await
-    })
 }
 
 /// Waits until the database keeps this many transactions prepared for a participant.

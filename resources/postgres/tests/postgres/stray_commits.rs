@@ -4,9 +4,15 @@ use unanimo_core::RequestHash;
 use unanimo_participant::shared_journal::Promise;
 use unanimo_participant::{ResourceError, ResourceManager as _};
 use unanimo_postgres::Vote;
+use unanimo_sql::Dialect;
 
+use self::mistakes::{EFFECT, Ending, MOVES, endings};
 use crate::suite::holds::{HOUR, id, order};
 use crate::support::{Plan, Script, World, journal_of, no, transaction, yes};
+
+#[allow(dead_code, reason = "operations are scripts, which need only the statements")]
+#[path = "../../../sql/tests/sql/mistakes.rs"]
+mod mistakes;
 
 const SELL: &str = "insert into sold values ('lamp')";
 const REFUSED: &str = "the service tried to commit its SQL transaction";
@@ -73,9 +79,11 @@ async fn nothing_commits_in_or_after_a_helper_with_its_own_transaction() {
     let (postgres, shared) = (world.start().await, world.start_with(options).await);
     let (journal, manager) = (journal_of(&shared).await, stock.reserving().await);
     let holds = manager.holds().await.unwrap();
-    for end in ["commit", "rollback"] {
-        let script =
-            Script::new(&[SELL, "begin", SELL, end, SELL, "begin", SELL, "commit"]).ignoring_errors();
+    for world in [&world, &stock] {
+        world.run("create table moves (amount bigint)").await;
+    }
+    for Ending { statements, .. } in endings(Dialect::Postgres) {
+        let script = Script::new(&[&[EFFECT], statements].concat()).ignoring_errors();
         let mut plan = Plan::new([&[], &[], &[]]);
         plan.reserve = script.clone();
         no(&postgres, 1, script.bytes()).await;
@@ -87,7 +95,10 @@ async fn nothing_commits_in_or_after_a_helper_with_its_own_transaction() {
             .promise(transaction(1), RequestHash::NONE, "record".into())
             .await;
         assert!(matches!(promised, Ok(Promise::No { .. })), "{promised:?}");
-        assert_eq!([world.lamps().await, stock.lamps().await], [(20, 0); 2], "{end}");
+        for world in [&world, &stock] {
+            let moves: i64 = world.client.query_one(MOVES, &[]).await.unwrap().get(0);
+            assert_eq!(moves, 0, "{statements:?}");
+        }
     }
 }
 

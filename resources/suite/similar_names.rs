@@ -1,13 +1,13 @@
 //! Participants in one database whose names are prefixes of each other, or differ in a digit, own nothing of each other.
 
+use unanimo_core::Vote;
 use unanimo_participant::{Preparation, ResourceManager as _};
-use unanimo_postgres::{PostgresOptions, Vote};
 
-use crate::reservations::take_lamp;
-use crate::suite::holds::{HOUR, id, order};
-use crate::support::{TIMEOUT, World, commit, no, take_seat, transaction, yes};
+use super::holds::{HOUR, id, order, take};
+use crate::dialect::{Options, operation};
+use crate::support::{TIMEOUT, World, commit, no, transaction, yes};
 
-/// Clusters and participants. The last two are too long for the name of a session.
+/// Clusters and participants. The last two are too long for the name of a session, a lock or an XA id.
 const NAMES: [(&str, &str); 9] = [
     ("similar", "shard1"),
     ("similar", "shard2"),
@@ -27,12 +27,12 @@ const NAMES: [(&str, &str); 9] = [
 ];
 
 /// The options of each participant, with the number of its transaction.
-fn participants(world: &World) -> Vec<(u64, PostgresOptions)> {
+fn participants(world: &World) -> Vec<(u64, Options)> {
     let options = NAMES.into_iter().map(|(cluster, name)| {
         let mut participant = world.participant();
         participant.cluster = format!("{}-{cluster}", world.name).parse().unwrap();
         participant.name = name.parse().unwrap();
-        let mut options = PostgresOptions::new(&world.url, &participant);
+        let mut options = Options::new(&world.url, &participant);
         (options.operation_timeout, options.lock_timeout) = (TIMEOUT, TIMEOUT);
         (options.connections, options.finishing_connections) = (2, 1);
         options
@@ -42,12 +42,12 @@ fn participants(world: &World) -> Vec<(u64, PostgresOptions)> {
 
 #[tokio::test]
 async fn a_start_takes_over_only_its_own_sessions_and_prepared_transactions() {
-    let world = World::new("near").await;
+    let world = World::with_stock("near").await;
     let mut open = Vec::new();
     for (number, options) in participants(&world) {
-        let manager = world.start_with(options).await;
-        let seat = take_seat(i32::try_from(number).unwrap());
-        let Preparation::Yes { redo } = manager.prepare(transaction(number), seat).await.unwrap() else {
+        let manager = world.preparing_with(options).await;
+        let sale = operation(&["insert into sold values ('lamp')"]);
+        let Preparation::Yes { redo } = manager.prepare(transaction(number), sale).await.unwrap() else {
             panic!("{number} is refused");
         };
         open.push((number, manager, redo));
@@ -61,12 +61,12 @@ async fn a_start_takes_over_only_its_own_sessions_and_prepared_transactions() {
         }
     }
     for ((number, options), redo) in participants(&world).into_iter().zip(redos) {
-        let manager = world.start_with(options).await;
+        let manager = world.preparing_with(options).await;
         assert_eq!(manager.prepared().await.unwrap(), [transaction(number)]);
         manager.abort(transaction(number + 1), None).await.unwrap();
         commit(&manager, number, redo).await;
     }
-    assert_eq!(world.taken().await.len(), NAMES.len());
+    assert_eq!(world.lamps().await, (20, 9));
 }
 
 #[tokio::test]
@@ -79,8 +79,8 @@ async fn reservations_and_holds_belong_to_one_name() {
         // The carts of the earlier participants can be neither ordered nor released.
         no(&manager, 100, order(&cart)).await;
         assert!(holds.release(&cart).await.unwrap());
-        assert_eq!(holds.hold(&cart, take_lamp(), HOUR).await.unwrap(), Vote::Yes);
-        redos.push(yes(&manager, number, take_lamp()).await);
+        assert_eq!(holds.hold(&cart, take("lamp"), HOUR).await.unwrap(), Vote::Yes);
+        redos.push(yes(&manager, number, take("lamp")).await);
     }
     assert_eq!(world.lamps().await, (2, 0));
     for ((number, options), redo) in participants(&world).into_iter().zip(redos) {

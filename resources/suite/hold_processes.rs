@@ -4,31 +4,31 @@ use std::sync::mpsc;
 
 use tokio::sync::oneshot;
 use unanimo_client::Decision;
-use unanimo_participant::ParticipantOptions;
-use unanimo_postgres::{Holds, Postgres, PostgresOptions, Vote};
+use unanimo_core::Vote;
+use unanimo_participant::{Bytes, ParticipantOptions};
 
-use crate::cluster::Shop;
-use crate::processes::{Process, submit_bytes, wait_for_lock};
-use crate::reservations::take_lamp;
-use crate::suite::holds::{HOUR, id, order};
-use crate::support::{Plans, Script, TIMEOUT, World, run};
+use super::cluster::{Process, Shop, submit_bytes};
+use super::holds::{HOUR, id, order, take};
+use crate::dialect::{Holds, RowLock, connect_reserving, plan};
+use crate::support::World;
 
-async fn connect(url: &str, participant: &ParticipantOptions) -> Postgres {
-    let mut options = PostgresOptions::new(url, participant);
-    (options.lock_timeout, options.operation_timeout) = (TIMEOUT, TIMEOUT);
-    Postgres::connect_with(options).await.unwrap()
+const LOCK_SOFAS: &str = "update stock set free = free where item = 'sofa'";
+
+/// An operation that waits while the sofas are locked.
+fn wait_for_sofas() -> Bytes {
+    plan([&[LOCK_SOFAS], &[], &[]])
 }
 
-/// Opens a participant's holds, as another process of the service would.
-async fn open_holds(url: &str, participant: &ParticipantOptions) -> Holds<Plans> {
-    let manager = connect(url, participant).await.reservation(Plans);
+/// Opens a participant's holds through a new resource manager, as another process would.
+async fn open_holds(url: &str, participant: &ParticipantOptions) -> Holds {
+    let manager = connect_reserving(url, participant).await;
     manager.holds().await.unwrap()
 }
 
 /// Waits until a transaction has promised the only hold.
 async fn wait_for_promise(world: &World) {
     world
-        .wait_until("select exists (select from unanimo_holds where transaction is not null)")
+        .wait_until("select count(*) = 1 from unanimo_holds where transaction is not null")
         .await;
 }
 
@@ -36,30 +36,28 @@ async fn wait_for_promise(world: &World) {
 async fn a_hold_and_its_promise_outlive_their_processes() {
     let (world, shop) = (World::with_one_lamp("held_alone").await, Shop::start().await);
     let options = || shop.without_folder("held_alone", 1);
-    let other = Process::start(&world.url, shop.without_folder("other", 2)).await;
+    let other = Process::start_reserving(&world.url, shop.without_folder("other", 2)).await;
     let cart = id("cart");
     let first = Process::start_reserving(&world.url, options()).await;
     let (url, own, hold) = (world.url.clone(), options(), cart.clone());
-    let holding = first.run(async move { open_holds(&url, &own).await.hold(&hold, take_lamp(), HOUR).await });
+    let holding =
+        first.run(async move { open_holds(&url, &own).await.hold(&hold, take("lamp"), HOUR).await });
     assert_eq!(holding.await.unwrap(), Vote::Yes);
     first.kill();
 
     let second = Process::start_reserving(&world.url, options()).await;
-    // This lock delays the other participant's vote until after the process is killed.
-    let lock = "select pg_advisory_lock(76)";
-    world.client.batch_execute(lock).await.unwrap();
-    let slow = Script::new(&["insert into seats values (1, 'a')", &wait_for_lock(76)]).bytes();
-    let submitted = submit_bytes(&shop, [("held_alone", order(&cart)), ("other", slow)]);
+    // The lock on the sofas delays the other participant's vote until the process has been killed.
+    let sofas = RowLock::take(&world, LOCK_SOFAS).await;
+    let submitted = submit_bytes(&shop, [("held_alone", order(&cart)), ("other", wait_for_sofas())]);
     wait_for_promise(&world).await;
     second.kill();
     world.expire_holds().await;
     let next = open_holds(&world.url, &options()).await;
-    let refused = next.hold(&id("other"), take_lamp(), HOUR).await.unwrap();
+    let refused = next.hold(&id("other"), take("lamp"), HOUR).await.unwrap();
     assert!(matches!(refused, Vote::No { .. }), "{refused:?}");
 
     let third = Process::start_reserving(&world.url, options()).await;
-    let unlock = "select pg_advisory_unlock(76)";
-    world.client.batch_execute(unlock).await.unwrap();
+    sofas.release().await;
     assert_eq!(submitted.await.unwrap().unwrap(), Decision::Commit);
     world.wait_until("select count(*) = 1 from sold").await;
     assert_eq!(world.lamps().await, (0, 1));
@@ -77,26 +75,24 @@ async fn a_promised_hold_survives_a_coordinator_outage() {
         .build()
         .unwrap();
     let shop = {
-        let _tasks_run_there = coordinator.enter();
+        let _runtime_guard = coordinator.enter();
         Shop::start().await
     };
     let goods = shop.options("held_long", 1);
-    let manager = connect(&world.url, &goods).await.reservation(Plans);
+    let manager = connect_reserving(&world.url, &goods).await;
     let holds = manager.holds().await.unwrap();
     shop.serve(goods, manager).await;
     let slow = shop.options("slow", 2);
-    let postgres = connect(&world.url, &slow).await;
-    shop.serve(slow, postgres.operation(run)).await;
+    let manager = connect_reserving(&world.url, &slow).await;
+    shop.serve(slow, manager).await;
 
     let cart = id("cart");
-    assert_eq!(holds.hold(&cart, take_lamp(), HOUR).await.unwrap(), Vote::Yes);
-    let lock = "select pg_advisory_lock(77)";
-    world.client.batch_execute(lock).await.unwrap();
-    let waits = Script::new(&["insert into seats values (1, 'a')", &wait_for_lock(77)]).bytes();
-    let submitted = submit_bytes(&shop, [("held_long", order(&cart)), ("slow", waits)]);
+    assert_eq!(holds.hold(&cart, take("lamp"), HOUR).await.unwrap(), Vote::Yes);
+    let sofas = RowLock::take(&world, LOCK_SOFAS).await;
+    let submitted = submit_bytes(&shop, [("held_long", order(&cart)), ("slow", wait_for_sofas())]);
     wait_for_promise(&world).await;
 
-    // Blocks the coordinator's only thread, as if its process were suspended.
+    // Blocks the only thread of the coordinator's runtime, as if its process were suspended.
     let (resume, resumed) = mpsc::channel::<()>();
     let (stop, stopped) = oneshot::channel();
     coordinator.spawn(async move {
@@ -104,10 +100,9 @@ async fn a_promised_hold_survives_a_coordinator_outage() {
         let _ = resumed.recv();
     });
     stopped.await.unwrap();
-    let unlock = "select pg_advisory_unlock(77)";
-    world.client.batch_execute(unlock).await.unwrap();
+    sofas.release().await;
     world.expire_holds().await;
-    let refused = holds.hold(&id("other"), take_lamp(), HOUR).await.unwrap();
+    let refused = holds.hold(&id("other"), take("lamp"), HOUR).await.unwrap();
     assert!(matches!(refused, Vote::No { .. }), "{refused:?}");
     assert!(!holds.release(&cart).await.unwrap());
     assert_eq!(world.lamps().await, (0, 0));
