@@ -15,7 +15,7 @@
 //! * [`participant`] has the participant-wide policies, which span branches.
 //! * [`access`] has the roles of callers, and the policy that defines which role may make which call.
 //! * [`Record`] is a record of a participant's journal; [`participant::Recovery`] rebuilds branches from records.
-//! * [`BatchBackoff`] suspends batching on contended rows, for coordinators and database adapters.
+//! * [`BatchBackoff`] suspends batching on contended rows, for database adapters.
 //!
 //! The rules R1-R14 that comments cite are explained in `docs/protocol.md`. The protocol is two-phase commit
 //! with presumed abort (Mohan, Lindsay and Obermarck, *Transaction Management in the R\* Distributed Database

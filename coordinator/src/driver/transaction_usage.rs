@@ -13,8 +13,6 @@ pub(crate) struct TransactionUsage {
     active: AtomicUsize,
     /// Transactions that are voting or deciding, limited by `limits.in_flight` and `limits.in_flight_mib`.
     in_flight: Usage,
-    /// Number of transactions without a proposed decision, a subset of `in_flight`.
-    voting: AtomicUsize,
     /// Transactions in flight with overdue votes. They may last until the voting deadline, so they are counted separately and do not crowd
     /// out transactions with other members.
     stalled: Usage,
@@ -36,7 +34,6 @@ impl TransactionUsage {
             limits,
             active: AtomicUsize::new(0),
             in_flight: Usage::default(),
-            voting: AtomicUsize::new(0),
             stalled: Usage::default(),
             repeated: Usage::default(),
         }
@@ -64,11 +61,6 @@ impl TransactionUsage {
     /// Number of transactions that are voting or deciding.
     pub(super) fn in_flight(&self) -> usize {
         self.in_flight.count()
-    }
-
-    /// Number of transactions without a proposed decision.
-    pub(super) fn voting(&self) -> usize {
-        self.voting.load(Ordering::Relaxed)
     }
 
     /// Whether more transactions wait for acknowledgements than `limits.completing`. Deliveries to unreachable members are then left to the
@@ -107,11 +99,9 @@ impl TransactionUsage {
             }
         }
         self.in_flight.add(operation_bytes);
-        self.voting.fetch_add(1, Ordering::Relaxed);
         Ok(InFlightSlot {
             usage: Arc::clone(self),
             bytes: operation_bytes,
-            is_voting: true,
             is_stalled: false,
         })
     }
@@ -140,8 +130,6 @@ impl TransactionUsage {
 pub(crate) struct InFlightSlot {
     usage: Arc<TransactionUsage>,
     bytes: usize,
-    /// Whether the transaction counts as voting.
-    is_voting: bool,
     /// Whether the transaction counts as stalled.
     is_stalled: bool,
 }
@@ -153,18 +141,10 @@ impl InFlightSlot {
             self.usage.stalled.add(self.bytes);
         }
     }
-
-    /// To be called when the voting ends.
-    pub(super) fn end_voting(&mut self) {
-        if std::mem::take(&mut self.is_voting) {
-            self.usage.voting.fetch_sub(1, Ordering::Relaxed);
-        }
-    }
 }
 
 impl Drop for InFlightSlot {
     fn drop(&mut self) {
-        self.end_voting();
         if self.is_stalled {
             self.usage.stalled.remove(self.bytes);
         }

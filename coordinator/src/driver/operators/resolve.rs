@@ -4,7 +4,6 @@ use thiserror::Error;
 use unanimo_core::coordinator::{self, ResolveStep, may_have_lost};
 use unanimo_core::{AbortReason, Decision, TransactionId};
 
-use crate::driver::state::linger::Linger;
 use crate::driver::{Driver, DriverError};
 
 /// Why a transaction was not resolved.
@@ -56,7 +55,7 @@ impl Driver {
             ResolveStep::SeveralRequests => return Err(ResolveError::SeveralRequests(transaction)),
             ResolveStep::Decide(proposal) => proposal,
         };
-        let outcome = shared.table.record_decision(proposal, Linger::Never).await?;
+        let outcome = shared.table.record_decision(proposal).await?;
         Ok(shared.deliver_without_votes(transaction, outcome, term)?)
     }
 }

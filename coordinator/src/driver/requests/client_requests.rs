@@ -9,7 +9,6 @@ use unanimo_core::{Decision, Members, PromiseReports, Receipts, Request, Transac
 
 use crate::driver::state::active_transactions::{ActiveTransaction, TransactionResult};
 use crate::driver::state::inbox::TaskRequest;
-use crate::driver::state::linger::Linger;
 use crate::driver::transaction::{NewTransaction, StartResult};
 use crate::driver::transaction_usage::InFlightSlot;
 use crate::driver::{Driver, DriverError};
@@ -79,7 +78,7 @@ impl Driver {
         self.shared.leader.running().check_not_handing_over()?;
         let transaction = proposal.transaction;
         let no_votes = PromiseReports::default();
-        let outcome = self.shared.decide(proposal, &no_votes, Linger::Never).await?;
+        let outcome = self.shared.decide(proposal, &no_votes).await?;
         self.shared.deliver_without_votes(transaction, outcome, term)
     }
 

@@ -5,7 +5,6 @@ mod cluster_time;
 pub(super) mod in_doubt;
 pub(super) mod inbox;
 mod leader;
-pub(super) mod linger;
 mod lost_transactions;
 pub(super) mod peer_nodes;
 mod proposer;
@@ -31,7 +30,6 @@ use crate::node::IdSource;
 use crate::raft::Replica;
 use cluster_time::ClusterTime;
 use leader::LeaderState;
-use linger::Linger;
 use lost_transactions::LostTransactions;
 use peer_nodes::PeerNodes;
 use recent_decisions::RecentDecisions;
@@ -97,17 +95,15 @@ impl DriverState {
         Ok(())
     }
 
-    /// Proposes a decision, which may linger to be batched. Returns the recorded decision, which may be an earlier one (R1), the members
-    /// that have to vote again (R11), or the watermark that has closed the transaction (R7). `reports` has what the members have reported
-    /// with their votes.
+    /// Proposes a decision. Returns the recorded decision, which may be an earlier one (R1), the members that have to vote again (R11), or
+    /// the watermark that has closed the transaction (R7). `reports` has what the members have reported with their votes.
     pub(super) fn decide(
         &self,
         proposal: Proposal,
         reports: &PromiseReports,
-        linger: Linger,
     ) -> impl Future<Output = Result<ProposalOutcome, DriverError>> + Send + use<> {
         match self.lost.check_decision(self, &proposal, reports) {
-            Ok(()) => self.table.record_decision(proposal, linger).left_future(),
+            Ok(()) => self.table.record_decision(proposal).left_future(),
             Err(error) => future::err(error).right_future(),
         }
     }

@@ -1,33 +1,25 @@
 //! Batches commands into Raft entries, so that concurrent decisions share one fsync.
 //!
 //! Whenever the pipeline has room for another entry, the queued commands form a batch (group commit). Up to four entries of 256 commands
-//! are in flight: enough to keep disk and network busy, yet a decision waits for at most one replication round. Commands may linger for the
-//! next batch, and acknowledgements of the same members are merged into one command.
+//! are in flight: enough to keep disk and network busy, yet a decision waits for at most one replication round. A decision is never
+//! delayed, because its members hold their locks meanwhile. Acknowledgements linger for the next batch, and those of the same members are
+//! merged into one command.
 
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt as _;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{Semaphore, mpsc, oneshot};
-use tokio::time::{Instant, sleep_until};
-use unanimo_core::BatchBackoff;
+use tokio::time::{Instant, timeout_at};
 use unanimo_core::table::{Command, CommandResult};
 use unanimo_proto::exchange::yield_to_ready_tasks;
 
-use super::linger::Linger;
 use super::tasks::DriverTasks;
 use crate::raft::{ProposeError, Replica};
 
 /// Maximum number of commands in an entry; merged acknowledgements count as one. Larger entries take long to apply.
 const COMMANDS_PER_ENTRY: usize = 256;
-/// Batch size that ends a linger, not counting acknowledgements. A batch of this size amortizes the cost of an entry, and waiting for more
-/// would raise tail latency.
-const TARGET_BATCH_COMMANDS: usize = 32;
-/// Batch size from which the linger of a decision is extended once. A smaller batch may hold all the hot rows that other transactions
-/// wait for, so more time would not fill it.
-const EXTENDED_BATCH_COMMANDS: usize = 8;
 /// Maximum number of entries in flight.
 const ENTRIES_IN_FLIGHT: usize = 4;
 /// Capacity of the queue. Callers wait while it is full; admission control bounds their number.
@@ -43,24 +35,33 @@ pub(super) struct Proposer {
 
 type ReplyTo = oneshot::Sender<Result<CommandResult, ProposeError>>;
 
+/// Whether a command may wait for others to share its entry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Priority {
+    /// The command flushes the batch.
+    Urgent,
+    /// Nobody waits for the command's effect, so it lingers for up to [`ACKNOWLEDGEMENT_LINGER`].
+    Lazy,
+}
+
 struct QueuedCommand {
     command: Command,
     /// The callers that wait for this command, or for a command that was merged into it.
     waiting: Vec<ReplyTo>,
-    linger: Linger,
+    priority: Priority,
 }
 
 impl QueuedCommand {
     fn new(
         command: Command,
-        linger: Linger,
+        priority: Priority,
     ) -> (Self, oneshot::Receiver<Result<CommandResult, ProposeError>>) {
         let (reply_to, answer) = oneshot::channel();
         let waiting = vec![reply_to];
         let pending = Self {
             command,
             waiting,
-            linger,
+            priority,
         };
         (pending, answer)
     }
@@ -80,24 +81,23 @@ impl Proposer {
         &self,
         command: Command,
     ) -> impl Future<Output = Result<CommandResult, ProposeError>> + Send + use<> {
-        self.enqueue(command, Linger::Never)
+        self.enqueue(command, Priority::Urgent)
     }
 
     /// Proposes a command that may linger, and returns when it is applied or lost.
     pub(super) fn propose_lazily(&self, command: Command) -> impl Future<Output = ()> + Send + use<> {
         // If the process stops, the command is lost, and the next leader redelivers the decision.
-        self.enqueue(command, Linger::Lazy(ACKNOWLEDGEMENT_LINGER))
-            .map(drop)
+        self.enqueue(command, Priority::Lazy).map(drop)
     }
 
-    /// Like [`propose`](Self::propose), for a command that may linger to be batched. Queues the command before returning, unless the queue
-    /// is full, so that the returned future does not hold the command and stays small.
-    pub(super) fn enqueue(
+    /// Queues the command before returning, unless the queue is full, so that the returned future does not hold the command and stays
+    /// small.
+    fn enqueue(
         &self,
         command: Command,
-        linger: Linger,
+        priority: Priority,
     ) -> impl Future<Output = Result<CommandResult, ProposeError>> + Send + use<> {
-        let (pending, answer) = QueuedCommand::new(command, linger);
+        let (pending, answer) = QueuedCommand::new(command, priority);
         let blocked = match self.queue.try_send(pending) {
             Err(TrySendError::Full(pending)) => {
                 let queue = self.queue.clone();
@@ -118,8 +118,7 @@ impl Proposer {
 async fn run_batcher(replica: Replica, mut pending: mpsc::Receiver<QueuedCommand>) {
     let slots = Arc::new(Semaphore::new(ENTRIES_IN_FLIGHT));
     let mut entry: Vec<QueuedCommand> = Vec::with_capacity(COMMANDS_PER_ENTRY);
-    let mut backoff = BatchBackoff::default();
-    while collect(&mut pending, &mut entry, &mut backoff).await {
+    while collect(&mut pending, &mut entry).await {
         if entry.len() < COMMANDS_PER_ENTRY {
             // Votes arrive in batches, so other ready tasks may have commands for this entry.
             yield_to_ready_tasks().await;
@@ -159,61 +158,25 @@ fn add(entry: &mut Vec<QueuedCommand>, next: QueuedCommand) {
     entry.push(next);
 }
 
-/// Collects commands until the earliest linger expires, with its [extension](EXTENDED_BATCH_COMMANDS), or the batch is large enough. False
-/// once the queue is closed and no command is left. Decisions do not linger during a `backoff`.
-async fn collect(
-    pending: &mut mpsc::Receiver<QueuedCommand>,
-    entry: &mut Vec<QueuedCommand>,
-    backoff: &mut BatchBackoff,
-) -> bool {
-    let (mut is_lingering, mut has_lingering_decision, mut batch_size) = (false, false, 0);
-    // The timeout of the decision whose linger expires first.
-    let (mut extension, mut is_extended) = (None, false);
-    // One timer serves the whole batch, because registering a timer may cost a system call.
-    let mut due = pin!(sleep_until(Instant::now()));
+/// Collects commands until an urgent one arrives, the first has lingered long enough, or the entry is full. False once the queue is closed
+/// and no command is left.
+async fn collect(pending: &mut mpsc::Receiver<QueuedCommand>, entry: &mut Vec<QueuedCommand>) -> bool {
+    let Some(mut next) = pending.recv().await else {
+        return false;
+    };
+    let due = Instant::now() + ACKNOWLEDGEMENT_LINGER;
     loop {
-        // Both arms are cancel safe: a cancelled `recv` takes no command.
-        let next = tokio::select! {
-            next = pending.recv() => next,
-            () = &mut due, if is_lingering => match extension {
-                Some(timeout) if batch_size >= EXTENDED_BATCH_COMMANDS && !is_extended => {
-                    due.as_mut().reset(Instant::now() + timeout);
-                    is_extended = true;
-                    continue;
-                }
-                _ => break,
-            },
-        };
-        let Some(next) = next else {
-            return !entry.is_empty();
-        };
-        let linger = next.linger;
-        batch_size += usize::from(!matches!(next.command, Command::Acknowledge { .. }));
+        let priority = next.priority;
         add(entry, next);
-        let timeout = match linger {
-            Linger::Lazy(timeout) => timeout,
-            Linger::Decision(timeout) if backoff.admit() => {
-                has_lingering_decision = true;
-                timeout
-            }
-            Linger::Decision(_) | Linger::Never => break,
-        };
-        if batch_size == TARGET_BATCH_COMMANDS || entry.len() == COMMANDS_PER_ENTRY {
-            break;
+        if priority == Priority::Urgent || entry.len() == COMMANDS_PER_ENTRY {
+            return true;
         }
-        let until = Instant::now() + timeout;
-        if !is_lingering || until < due.deadline() {
-            due.as_mut().reset(until);
-            is_lingering = true;
-            extension = matches!(linger, Linger::Decision(_)).then_some(timeout);
+        // Cancel safe: a cancelled `recv` takes no command.
+        match timeout_at(due, pending.recv()).await {
+            Ok(Some(more)) => next = more,
+            Ok(None) | Err(_) => return true,
         }
     }
-    match (has_lingering_decision, batch_size) {
-        (false, _) => {}
-        (true, 1) => backoff.record_failure(),
-        (true, _) => backoff.record_success(),
-    }
-    true
 }
 
 /// Proposes a batch. Splits a batch that is too large for an entry, so that only a single oversized command is refused.
@@ -277,7 +240,7 @@ mod tests {
         let mut entry = Vec::new();
         let mut answers = Vec::new();
         for (number, member) in [(1, "a"), (2, "b"), (3, "a"), (4, "a"), (5, "b")] {
-            let (pending, answer) = QueuedCommand::new(acknowledge(number, member), Linger::Never);
+            let (pending, answer) = QueuedCommand::new(acknowledge(number, member), Priority::Urgent);
             add(&mut entry, pending);
             answers.push(answer);
         }
@@ -292,84 +255,19 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn enough_commands_end_a_linger_and_acknowledgements_do_not() {
-        let linger = Duration::from_secs(1);
-        for (commands, waited) in [
-            (TARGET_BATCH_COMMANDS - 1, linger),
-            (TARGET_BATCH_COMMANDS, Duration::ZERO),
+    async fn lazy_commands_linger_until_an_urgent_one_arrives() {
+        for (last, waited) in [
+            (Priority::Lazy, ACKNOWLEDGEMENT_LINGER),
+            (Priority::Urgent, Duration::ZERO),
         ] {
             let (queue, mut pending) = mpsc::channel(QUEUE);
-            let acknowledgements = (0..20).map(|number| acknowledge(number, &format!("p{number}")));
-            let others = (0..commands).map(|_| Command::Forget {
-                transactions: Vec::new(),
-            });
-            for command in acknowledgements.chain(others) {
-                assert!(
-                    queue
-                        .try_send(QueuedCommand::new(command, Linger::Lazy(linger)).0)
-                        .is_ok()
-                );
+            for (member, priority) in [("a", Priority::Lazy), ("b", Priority::Lazy), ("c", last)] {
+                let (command, _) = QueuedCommand::new(acknowledge(1, member), priority);
+                assert!(queue.try_send(command).is_ok());
             }
             let (begun, mut entry) = (Instant::now(), Vec::new());
-            assert!(collect(&mut pending, &mut entry, &mut BatchBackoff::default()).await);
-            assert_eq!((entry.len(), begun.elapsed()), (20 + commands, waited));
-        }
-    }
-
-    /// Queues `count` commands, and returns how long their batch has lingered.
-    async fn lingered(count: usize, linger: Linger, backoff: &mut BatchBackoff) -> Duration {
-        let (queue, mut pending) = mpsc::channel(QUEUE);
-        for _ in 0..count {
-            let transactions = Vec::new();
-            let (command, _) = QueuedCommand::new(Command::Forget { transactions }, linger);
-            assert!(queue.try_send(command).is_ok());
-        }
-        let begun = Instant::now();
-        assert!(collect(&mut pending, &mut Vec::new(), backoff).await);
-        begun.elapsed()
-    }
-
-    async fn lingers(count: usize, linger: Linger, backoff: &mut BatchBackoff) -> bool {
-        !lingered(count, linger, backoff).await.is_zero()
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_large_batch_of_decisions_extends_its_linger_once() {
-        let timeout = Duration::from_millis(5);
-        for (count, linger, expected) in [
-            (EXTENDED_BATCH_COMMANDS - 1, Linger::Decision(timeout), timeout),
-            (EXTENDED_BATCH_COMMANDS, Linger::Decision(timeout), 2 * timeout),
-            (EXTENDED_BATCH_COMMANDS, Linger::Lazy(timeout), timeout),
-        ] {
-            let waited = lingered(count, linger, &mut BatchBackoff::default()).await;
-            assert_eq!(waited, expected, "{count}, {linger:?}");
-        }
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn decisions_back_off_while_they_linger_alone() {
-        let (timeout, backoff) = (Duration::from_millis(5), &mut BatchBackoff::default());
-        let (decision, lazy) = (Linger::Decision(timeout), Linger::Lazy(timeout));
-        let mut lingered = Vec::new();
-        for number in 0..100 {
-            // Lazy commands are not affected by the backoff, and do not affect it.
-            assert!(lingers(1, lazy, backoff).await && lingers(2, lazy, backoff).await);
-            if lingers(1, decision, backoff).await {
-                lingered.push(number);
-            }
-        }
-        assert_eq!(lingered, [0, 1, 18, 83]);
-
-        // The rest of a backoff of 256 entries.
-        for _ in 0..240 {
-            assert!(!lingers(2, decision, backoff).await);
-        }
-        for _ in 0..10 {
-            assert!(lingers(2, decision, backoff).await);
-        }
-        // These batches have reset the backoff, so that it tolerates one lone decision.
-        for expected in [true, true, false] {
-            assert_eq!(lingers(1, decision, backoff).await, expected);
+            assert!(collect(&mut pending, &mut entry).await);
+            assert_eq!((entry.len(), begun.elapsed()), (3, waited));
         }
     }
 
@@ -416,7 +314,7 @@ mod tests {
         let (entry, mut answers): (Vec<_>, Vec<_>) = (0..11)
             .map(|number| {
                 let command = acknowledge(number, if number == 5 { "large" } else { "small" });
-                QueuedCommand::new(command, Linger::Never)
+                QueuedCommand::new(command, Priority::Urgent)
             })
             .unzip();
         propose(entry, propose_entry).await;

@@ -6,7 +6,6 @@ use futures::{FutureExt as _, TryFutureExt as _};
 use unanimo_core::table::{Command, CommandResult, DecisionRecord, Horizon, Proposal, RegistryEntry};
 use unanimo_core::{Members, ParticipantId, TransactionId};
 
-use super::linger::Linger;
 use super::proposer::Proposer;
 use super::tasks::DriverTasks;
 use crate::driver::DriverError;
@@ -77,10 +76,9 @@ impl ReplicatedTable {
     pub(in crate::driver) fn record_decision(
         &self,
         proposal: Proposal,
-        linger: Linger,
     ) -> impl Future<Output = Result<ProposalOutcome, DriverError>> + Send + use<> {
         let (ours, decided_at) = (proposal.decision.clone(), proposal.decided_at);
-        let proposed = self.proposer.enqueue(Command::Decide(proposal), linger);
+        let proposed = self.proposer.propose(Command::Decide(proposal));
         proposed.map(move |applied| match applied? {
             CommandResult::Decided(record) => {
                 if (&record.decision, record.decided_at) == (&ours, decided_at) {

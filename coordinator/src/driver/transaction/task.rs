@@ -24,7 +24,6 @@ use crate::driver::participant_calls::{CallOutcome, FanOut, MemberCall, Messages
 use crate::driver::state::DriverState;
 use crate::driver::state::active_transactions::{ActiveTransaction, TransactionResult};
 use crate::driver::state::inbox::{Inbox, TaskRequest, TransactionProgress};
-use crate::driver::state::linger::Linger;
 use crate::driver::state::table::ProposalOutcome;
 use crate::driver::transaction_usage::InFlightSlot;
 use crate::metrics::{self, Alarm, IgnoredReply, Reply};
@@ -239,7 +238,7 @@ impl TransactionTask {
         match request {
             TaskRequest::Input(input) => self.advance(input, now),
             TaskRequest::Recorded(record) if self.is_preparing() => {
-                self.end_voting();
+                self.fan_out.cancel();
                 self.advance(TransactionInput::DecisionRecorded(record), now);
             }
             // Safe to ignore, because the task's own proposal returns the same record.
@@ -359,16 +358,9 @@ impl TransactionTask {
         }
     }
 
-    /// Cancels the requests for missing votes, which cannot change the decision.
-    fn end_voting(&mut self) {
-        self.fan_out.cancel();
-        if let Some(slot) = &mut self.slot {
-            slot.end_voting();
-        }
-    }
-
     fn decide(&mut self, proposal: Proposal) {
-        self.end_voting();
+        // The missing votes cannot change the decision.
+        self.fan_out.cancel();
         if let Decision::Abort(AbortReason::DeadlinePassed { missing }) = &proposal.decision {
             let voting_phase = self.deadline - self.active.started;
             let id = self.transaction.id();
@@ -378,12 +370,7 @@ impl TransactionTask {
         }
         let (shared, tx) = (&self.shared, self.transaction.id());
         let reports = self.transaction.reports();
-        let linger = Linger::of_decision(
-            self.active.started.elapsed(),
-            shared.usage.in_flight(),
-            shared.usage.voting(),
-        );
-        let proposed = shared.decide(proposal, &reports, linger);
+        let proposed = shared.decide(proposal, &reports);
         self.deciding = Some(Box::pin(proposed.map(move |outcome| proposal_event(tx, outcome))));
     }
 

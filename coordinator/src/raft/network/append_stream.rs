@@ -11,7 +11,7 @@ use tonic::Streaming;
 use unanimo_core::mutants::{self, Mutant};
 use unanimo_proto::internal as wire;
 
-use super::append_batcher::{AppendBatcher, MatchIndex};
+use super::append_batcher::AppendBatcher;
 use super::peer::{RaftPeer, RpcError, malformed, not_sent};
 use crate::raft::adapter::convert::append;
 use crate::raft::adapter::type_config::TypeConfig;
@@ -34,8 +34,7 @@ where
         };
         Some(first)
     };
-    let matched = MatchIndex::default();
-    let requests = futures::stream::iter(first).chain(AppendBatcher::new(input, matched.clone()));
+    let requests = futures::stream::iter(first).chain(AppendBatcher::new(input));
     let (replies, requests) = match open(peer, requests).await {
         Ok(opened) => opened,
         Err(error) => {
@@ -47,7 +46,6 @@ where
         peer,
         replies,
         requests,
-        matched,
         received: 0,
         ended: false,
     };
@@ -98,7 +96,6 @@ struct ReplyStream<'a> {
     peer: &'a mut RaftPeer,
     replies: Streaming<wire::AppendReply>,
     requests: RequestProgress,
-    matched: MatchIndex,
     received: u64,
     ended: bool,
 }
@@ -116,10 +113,7 @@ impl ReplyStream<'_> {
             Some(result) => result,
             None => Err(not_sent(self.requests.refusal.get()?.clone())),
         };
-        match &result {
-            Ok(Ok(matched)) => self.matched.advance(*matched),
-            Ok(Err(_)) | Err(_) => self.ended = true,
-        }
+        self.ended = !matches!(result, Ok(Ok(_)));
         Some((result, self))
     }
 
