@@ -29,6 +29,9 @@ pub(crate) struct Arguments {
     /// Use TLS on all connections. By default TLS is used only to compare it with plain text.
     #[arg(long, conflicts_with = "against")]
     pub(crate) tls: bool,
+    /// Take the answer to a transaction once it is decided, instead of once the banks have applied it.
+    #[arg(long, conflicts_with = "against")]
+    pub(crate) early_answer: bool,
     /// Measure only the most important points, within two minutes.
     #[arg(long, conflicts_with_all = ["single", "retained"])]
     pub(crate) quick: bool,

@@ -75,6 +75,7 @@ async fn run(arguments: Arguments) -> Result<(), AnyError> {
         storage: arguments.bank,
         adapter: arguments.adapter,
         tls: arguments.tls,
+        early_answer: arguments.early_answer,
     };
     let progress = |message: &str| drop(writeln!(io::stderr(), "bench: {message}"));
     let mut plan = if arguments.quick {

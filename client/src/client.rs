@@ -30,7 +30,7 @@ use crate::node::{Connection, NodeClient};
 use crate::nodes::Nodes;
 use crate::retry_failure::with_commit_caveat;
 use crate::warnings::Warnings;
-use crate::{CallError, ClientError, ClientOptions, CommitError, SubmitError};
+use crate::{Answer, CallError, ClientError, ClientOptions, CommitError, SubmitError};
 
 /// Names of the client's spans. Each span covers all attempts of a call.
 const SUBMIT: &str = "Coordinator/Submit";
@@ -145,14 +145,27 @@ impl Client {
     /// After a timeout the outcome is [unknown](SubmitError::Unknown). The error is definite only if the request could never be sent, and
     /// this is the first call with an id that [`new_transaction`](Self::new_transaction) has just made.
     ///
-    /// There is no read-your-writes guarantee: participants apply the decision after this call returns, usually within milliseconds, and an
-    /// unreachable participant applies it once it is reachable again. Until then the transaction's locks are held.
+    /// A commit is returned once the members have applied it, so a read after this call finds its effects. A member that is away delays the
+    /// call by a second at most; [`submit_for_answer`](Self::submit_for_answer) names it.
     pub async fn submit(
         &self,
         transaction: TransactionId,
         branches: Vec<(ParticipantId, Operation)>,
         timeout: Duration,
     ) -> Result<Decision, SubmitError> {
+        Ok(self
+            .submit_for_answer(transaction, branches, timeout)
+            .await?
+            .decision)
+    }
+
+    /// As [`submit`](Self::submit), and names the members that have not applied the commit in time.
+    pub async fn submit_for_answer(
+        &self,
+        transaction: TransactionId,
+        branches: Vec<(ParticipantId, Operation)>,
+        timeout: Duration,
+    ) -> Result<Answer, SubmitError> {
         let earlier = if NEW_IDS.take(transaction) {
             EarlierCall::None
         } else {
@@ -160,8 +173,7 @@ impl Client {
         };
         let request = self.submit_request(transaction, branches);
         let submitted = self.submit_with_retries((transaction, earlier), request, timeout);
-        let (_, decision) = begin_span(SUBMIT, Some(transaction)).scope(submitted).await?;
-        Ok(decision)
+        begin_span(SUBMIT, Some(transaction)).scope(submitted).await
     }
 
     /// Runs one transaction under an idempotency key, for callers that cannot store a transaction id. During the cluster's
@@ -180,6 +192,17 @@ impl Client {
         branches: Vec<(ParticipantId, Operation)>,
         timeout: Duration,
     ) -> Result<(TransactionId, Decision), SubmitError> {
+        let answer = self.submit_with_key_for_answer(key, branches, timeout).await?;
+        Ok((answer.transaction, answer.decision))
+    }
+
+    /// As [`submit_with_key`](Self::submit_with_key), and names the members that have not applied the commit in time.
+    pub async fn submit_with_key_for_answer(
+        &self,
+        key: &IdempotencyKey,
+        branches: Vec<(ParticipantId, Operation)>,
+        timeout: Duration,
+    ) -> Result<Answer, SubmitError> {
         let transaction = new_id();
         let request = v1::SubmitRequest {
             idempotency_key: key.as_str().into(),
@@ -217,6 +240,7 @@ impl Client {
             transaction: transaction.into(),
             branches: branches.into_iter().map(branch).collect(),
             voting_timeout_ms: self.voting_timeout_ms(),
+            answer_when: v1::AnswerWhen::from(self.options.answer_when).into(),
             idempotency_key: String::new(),
             identity: String::new(),
         }
@@ -227,7 +251,7 @@ impl Client {
         (transaction, earlier): (TransactionId, EarlierCall),
         request: v1::SubmitRequest,
         timeout: Duration,
-    ) -> Result<(TransactionId, Decision), SubmitError> {
+    ) -> Result<Answer, SubmitError> {
         check_request(&request).map_err(|message| SubmitError::Refused {
             reason: ErrorReason::Malformed,
             message: with_commit_caveat(earlier, message),
@@ -245,15 +269,22 @@ impl Client {
                 transaction
             };
             self.pin(&reply.identity)?;
-            let Outcome(decision) = Outcome::try_from(reply.outcome).map_err(malformed)?;
-            Ok((answered, decision))
+            let members = request
+                .branches
+                .iter()
+                .filter_map(|branch| branch.participant.parse().ok());
+            Answer::from_wire(answered, reply.outcome, || members.collect())
         };
         let answered = self.attempts.retry(timeout, call).await;
         if mutants::is_on(Mutant::M21)
             && let Err(failure) = &answered
             && failure.call_end(earlier) == CallEnd::Aborted
         {
-            return Ok((transaction, Decision::Abort(AbortReason::Requested)));
+            return Ok(Answer {
+                transaction,
+                decision: Decision::Abort(AbortReason::Requested),
+                unapplied: Members::new(),
+            });
         }
         answered.map_err(|failure| failure.into_submit_error(transaction, earlier))
     }
@@ -291,6 +322,23 @@ impl Client {
         participants: &Members,
         timeout: Duration,
     ) -> Result<Decision, CommitError> {
+        Ok(self
+            .commit_for_answer(transaction, participants, timeout)
+            .await?
+            .decision)
+    }
+
+    /// As [`commit`](Self::commit), and names the members that have not applied the commit in time.
+    ///
+    /// # Errors
+    ///
+    /// The errors of [`commit`](Self::commit).
+    pub async fn commit_for_answer(
+        &self,
+        transaction: TransactionId,
+        participants: &Members,
+        timeout: Duration,
+    ) -> Result<Answer, CommitError> {
         self.commit_after(
             EarlierCall::SameId,
             transaction,
@@ -308,13 +356,14 @@ impl Client {
         participants: &Members,
         receipts: &Receipts,
         timeout: Duration,
-    ) -> Result<Decision, CommitError> {
+    ) -> Result<Answer, CommitError> {
         let request = v1::CommitTransactionRequest {
             receipts: receipts_to_wire(receipts),
             cluster: self.options.cluster.as_str().into(),
             transaction: transaction.into(),
             participants: members_to_wire(participants),
             voting_timeout_ms: self.voting_timeout_ms(),
+            answer_when: v1::AnswerWhen::from(self.options.answer_when).into(),
         };
         check_size(&request).map_err(|error| CommitError::Refused {
             reason: ErrorReason::Malformed,
@@ -325,8 +374,7 @@ impl Client {
             self.note_granted(reply.voting_timeout_ms);
             check_reply(self.cluster(), transaction, &reply.cluster, &reply.transaction)?;
             self.pin(&reply.identity)?;
-            let Outcome(decision) = Outcome::try_from(reply.outcome).map_err(malformed)?;
-            Ok(decision)
+            Answer::from_wire(transaction, reply.outcome, || participants.clone())
         };
         let span = begin_span(COMMIT, Some(transaction));
         let answered = span.scope(self.attempts.retry(timeout, call)).await;
@@ -364,7 +412,7 @@ impl Client {
     }
 
     /// The outcome of a transaction. None means that it was undecided at the time of the call: it may be running, or unknown to the
-    /// cluster, and may still commit.
+    /// cluster, and may still commit. A commit is returned once the members have applied it, or after a second.
     pub async fn outcome(
         &self,
         transaction: TransactionId,

@@ -170,7 +170,16 @@ impl InteractiveTransaction {
     /// [`CommitError`]. All but [`CommitError::Unknown`] and [`CommitError::Expired`] are definite: nothing was or will be
     /// committed, and the transaction is aborted in the background. This does not hold if [`Client::commit`] was called with the
     /// same id before.
-    pub async fn commit(mut self, timeout: Duration) -> Result<Decision, CommitError> {
+    pub async fn commit(self, timeout: Duration) -> Result<Decision, CommitError> {
+        Ok(self.commit_for_answer(timeout).await?.decision)
+    }
+
+    /// As [`commit`](Self::commit), and names the participants that have not applied the commit in time.
+    ///
+    /// # Errors
+    ///
+    /// The errors of [`commit`](Self::commit).
+    pub async fn commit_for_answer(mut self, timeout: Duration) -> Result<crate::Answer, CommitError> {
         let transaction = self.transaction();
         let (participants, receipts) = {
             let mut progress = self.shared.lock();

@@ -45,6 +45,7 @@
 //! the first call if the process must learn the outcome after a crash. A caller that cannot store an id, but has a natural key such
 //! as an order number, can use that as an idempotency key: [`Client::submit_with_key`].
 
+mod answer;
 mod attempts;
 mod checks;
 mod client;
@@ -58,10 +59,12 @@ mod preference;
 mod retry_failure;
 mod warnings;
 
+pub use answer::Answer;
 pub use client::Client;
 pub use error::{CallError, ClientError, CommitError, Doom, SubmitError};
 pub use interactive::{InteractiveTransaction, TransactionChannel, TransactionLayer};
 pub use options::ClientOptions;
+pub use unanimo_core::coordinator::AnswerWhen;
 pub use unanimo_core::table::ClusterIdentity;
 pub use unanimo_core::{
     AbortReason, ClusterId, Decision, HoldId, IdempotencyKey, KeyError, Members, Operation, ParticipantId,

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use unanimo_core::ClusterId;
+use unanimo_core::coordinator::AnswerWhen;
 
 /// Options of a client. Start from [`ClientOptions::new`] and change fields.
 #[derive(Clone, Debug)]
@@ -23,6 +24,9 @@ pub struct ClientOptions {
     /// (`limits.voting_timeout_ms`). The cluster caps the value at `limits.longest_voting_timeout_ms`; the client logs a warning the first
     /// time that happens.
     pub voting_timeout: Option<Duration>,
+    /// When a submit or a commit returns. By default that is once the members have applied the commit, so that it can be read. An
+    /// application that does not read what it has just committed saves that wait with [`AnswerWhen::Decided`].
+    pub answer_when: AnswerWhen,
 }
 
 impl ClientOptions {
@@ -35,6 +39,7 @@ impl ClientOptions {
             first_pause: Duration::from_millis(10),
             longest_pause: Duration::from_millis(250),
             voting_timeout: None,
+            answer_when: AnswerWhen::Applied,
         }
     }
 }

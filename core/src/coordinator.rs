@@ -4,6 +4,7 @@
 //! [`Node`] is the state that the rules read: the node's applied table, active transactions, clocks and limits. A node's replica may lag,
 //! so a rule whose result depends on the latest state requests a read barrier first.
 
+mod answer;
 mod audit_clock;
 mod cluster_time;
 mod commit;
@@ -17,6 +18,7 @@ mod refusal;
 mod tests;
 mod vote;
 
+pub use answer::{AnswerWhen, MAX_APPLIED_WAIT, applied_wait, unapplied};
 pub use audit_clock::AuditClock;
 pub use cluster_time::{ClusterClock, WallClocks, check_age};
 pub use commit::{

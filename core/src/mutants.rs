@@ -49,6 +49,8 @@ pub enum Mutant {
     M36,
     M37,
     M38,
+    M39,
+    M40,
     F1,
     F2,
     F3,
@@ -84,7 +86,7 @@ pub fn plant(mutant: Mutant) {
 
 impl Mutant {
     /// All M mutants, in numerical order.
-    pub const ALL: [Self; 38] = [
+    pub const ALL: [Self; 40] = [
         Self::M1,
         Self::M2,
         Self::M3,
@@ -123,6 +125,8 @@ impl Mutant {
         Self::M36,
         Self::M37,
         Self::M38,
+        Self::M39,
+        Self::M40,
     ];
 
     /// The mutants of the full-stack simulation.
@@ -182,6 +186,8 @@ impl Mutant {
             Self::M36 => "a hold that a transaction has promised expires",
             Self::M37 => "a repeated call of an interactive transaction joins again",
             Self::M38 => "a branch promises joined work without comparing it with the initiator's receipt",
+            Self::M39 => "the notice that a commit is applied counts as its acknowledgement",
+            Self::M40 => "a member reports a commit as applied when the decision arrives",
             Self::F1 => "a leader resumes its term after a restart",
             Self::F2 => "dead connections are not detected",
             Self::F3 => "a stream to another node is connected before there is anything to send",

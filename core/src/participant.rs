@@ -1,5 +1,6 @@
 //! Policies of a participant that are not specific to one [`Branch`](crate::Branch).
 
+mod applied;
 mod backoff;
 mod cached_branch;
 mod evidence;
@@ -15,6 +16,7 @@ mod retention;
 mod shared_vote;
 mod watermark;
 
+pub use applied::{CommitCall, is_notice_due};
 pub use backoff::Backoff;
 pub use cached_branch::{CachedBranch, Replacement, may_contradict_peer};
 pub use evidence::{commit_witness, shared_commit_witness, vote_witness};

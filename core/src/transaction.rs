@@ -86,6 +86,12 @@ pub enum TransactionInput {
         /// The members whose votes are void.
         participants: Members,
     },
+    /// A member has applied the Commit: readers see its effects, which a crash may still undo. The delivery continues, and nothing is
+    /// recorded, because only an acknowledgement lets the cluster forget the decision (R7).
+    Applied {
+        /// The sender of the notice.
+        participant: ParticipantId,
+    },
     /// A member has made the decision durable.
     Acknowledged {
         /// The sender of the acknowledgement.
@@ -109,7 +115,7 @@ pub enum TransactionEffect {
     },
     /// Propose a decision to the table, and continue with the recorded one. No message may contain a decision before it is recorded.
     Decide(Proposal),
-    /// Answer the initiator.
+    /// Answer the initiator. After a Commit, the answer may [wait for the members](crate::coordinator::AnswerWhen).
     Answer(Decision),
     /// Report a mismatch: the id belongs to another request, and the initiator's request has no effect, now or later.
     AnswerMismatch {
@@ -141,6 +147,8 @@ pub struct Transaction {
     witnesses: BTreeMap<ParticipantId, Witness>,
     /// Ends of the members' journals when they acknowledged the decision.
     acknowledged_at: BTreeMap<ParticipantId, Witness>,
+    /// The members that have reported the Commit as applied, or acknowledged it.
+    applied: Members,
     /// The voters' reports about their promises, if a lost cluster may have decided the transaction.
     reports: Option<PromiseReports>,
     phase: TransactionPhase,
@@ -209,6 +217,7 @@ impl Transaction {
             members: record.members,
             witnesses: BTreeMap::new(),
             acknowledged_at: BTreeMap::new(),
+            applied: Members::new(),
             reports: None,
             phase: TransactionPhase::Ended {
                 decision: decision.clone(),
@@ -234,6 +243,7 @@ impl Transaction {
             members,
             witnesses: BTreeMap::new(),
             acknowledged_at: BTreeMap::new(),
+            applied: Members::new(),
             reports: None,
             phase,
         }
@@ -286,6 +296,12 @@ impl Transaction {
         }
     }
 
+    /// The members that are known from this run to have applied the Commit. The answer to an initiator
+    /// [waits for the others](crate::coordinator::unapplied).
+    pub fn applied(&self) -> &Members {
+        &self.applied
+    }
+
     /// The command that records the acknowledgements so far. The driver proposes it when it defers the remaining deliveries to a later run,
     /// which then skips the members that have acknowledged. None if no member has acknowledged, or all have.
     pub fn acknowledged_so_far(&self) -> Option<Command> {
@@ -319,6 +335,7 @@ impl Transaction {
             TransactionInput::PromisesSuperseded { participants } => {
                 self.handle_superseded_promises(&participants)
             }
+            TransactionInput::Applied { participant } => self.handle_notice(participant),
             TransactionInput::Acknowledged { participant, witness } => {
                 self.handle_acknowledgement(participant, witness)
             }
@@ -525,6 +542,28 @@ impl Transaction {
         effects
     }
 
+    fn handle_notice(&mut self, participant: ParticipantId) -> Vec<TransactionEffect> {
+        match &self.phase {
+            TransactionPhase::Completing {
+                decision: Decision::Commit,
+                unacknowledged,
+            } if unacknowledged.contains(&participant) => {
+                if mutants::is_on(Mutant::M39) {
+                    return self.handle_acknowledgement(participant, None);
+                }
+                self.applied.insert(participant);
+                Vec::new()
+            }
+            // The acknowledgement has overtaken the notice, or this run has delivered no Commit.
+            TransactionPhase::Preparing { .. }
+            | TransactionPhase::Deciding { .. }
+            | TransactionPhase::Completing { .. }
+            | TransactionPhase::Ended { .. } => {
+                self.ignore(&participant, IgnoreReason::RepeatedAcknowledgement)
+            }
+        }
+    }
+
     fn handle_acknowledgement(
         &mut self,
         participant: ParticipantId,
@@ -539,6 +578,9 @@ impl Transaction {
         };
         if !unacknowledged.remove(&participant) {
             return self.ignore(&participant, IgnoreReason::RepeatedAcknowledgement);
+        }
+        if decision.is_commit() && !self.applied.contains(&participant) {
+            self.applied.insert(participant.clone());
         }
         if let Some(witness) = witness {
             self.acknowledged_at.insert(participant, witness);

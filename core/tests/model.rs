@@ -3,8 +3,8 @@
 //! The model runs the shipped `Branch::step`, `Transaction::step`, `table::apply` and `participant::Recovery` on one or two transactions.
 //! It covers late and duplicate messages, lost records, processes sharing a journal, deposed leaders that keep running, and deadlines at
 //! any time. In every state R1-R7, R9, R11 and atomicity hold, an idempotency key is bound to one transaction, and a query of the outcome
-//! agrees with the decision. In every final state no branch is in doubt, no holds remain, and every member knows each decision. A scope
-//! also fails if it never reaches its expected outcomes.
+//! agrees with the decision. No node would answer an initiator before its commit has been visible at every member. In every final state no
+//! branch is in doubt, no holds remain, and every member knows each decision. A scope also fails if it never reaches its expected outcomes.
 //!
 //! The calls of an interactive transaction have a model of their own, `exhaustive/calls.rs`. Left out are a request that is retried under
 //! its key with a new id, Raft, and durations. Cluster time advances only once, and a branch in doubt may inquire at any time.
@@ -191,6 +191,16 @@ fn scopes() -> Vec<Scope> {
             },
             abort_requests,
         ),
+        Scope {
+            notices: true,
+            crashes: 1,
+            ..named("notices, crashes")
+        },
+        Scope {
+            notices: true,
+            leader: LeaderChange::Dies,
+            ..named("notices, leader dies")
+        },
     ];
     if WIDE {
         scopes.push(Scope {

@@ -148,7 +148,7 @@ impl Peers {
                     ..vote
                 })),
                 ParticipantReply::Aborted => Some(PeerAnswer::Acknowledged),
-                ParticipantReply::Committed { .. } => None,
+                ParticipantReply::Applied | ParticipantReply::Committed { .. } => None,
             },
             Ok(Err(error)) => {
                 tracing::warn!(%transaction, address, %error, "malformed reply from another process of the participant");

@@ -8,7 +8,7 @@ use thiserror::Error;
 use tokio::time::Instant;
 use tonic::transport::Channel;
 use tonic::{Request, Status};
-use unanimo_client::{Client, ClientError, ClientOptions, Credentials, CredentialsError};
+use unanimo_client::{AnswerWhen, Client, ClientError, ClientOptions, Credentials, CredentialsError};
 use unanimo_core::{IdError, ParticipantId};
 use unanimo_proto::transport::{BadAddress, Connector, PlainText, TcpConnector, TlsConnector};
 
@@ -109,7 +109,7 @@ pub(crate) async fn with_testbed<T>(
         logs: String::new(),
     })?;
     let result = async {
-        let mut testbed = Testbed::prepare(&mut world, hot).await?;
+        let mut testbed = Testbed::prepare(&mut world, settings, hot).await?;
         let result = experiment(&mut testbed).await?;
         testbed.audit_balances().await?;
         Ok(result)
@@ -122,7 +122,7 @@ pub(crate) async fn with_testbed<T>(
 }
 
 impl<'a> Testbed<'a> {
-    async fn prepare(world: &'a mut World, hot: bool) -> Result<Self, Problem> {
+    async fn prepare(world: &'a mut World, settings: &ClusterSettings, hot: bool) -> Result<Self, Problem> {
         let fdatasync_us = time_fdatasync(world.folder()).await?;
         if fdatasync_us < MIN_FDATASYNC_US {
             return Err(Problem::FsyncTooFast { fdatasync_us });
@@ -133,7 +133,10 @@ impl<'a> Testbed<'a> {
         };
         let observer = Observer::new(world.addresses(), operator.as_ref())?;
         observer.wait_until_ready().await?;
-        let options = ClientOptions::new(CLUSTER.parse()?, world.addresses().coordinators());
+        let mut options = ClientOptions::new(CLUSTER.parse()?, world.addresses().coordinators());
+        if settings.early_answer {
+            options.answer_when = AnswerWhen::Decided;
+        }
         let payer = Payer {
             client: Client::new(options, load.as_ref())?,
             banks: banks(world.addresses(), load.as_ref())?,

@@ -36,6 +36,8 @@ pub struct ClusterSettings {
     pub adapter: AdapterSettings,
     /// Whether all connections use TLS, not plain text.
     pub tls: bool,
+    /// Whether transactions are answered before the banks have applied them.
+    pub early_answer: bool,
 }
 
 /// Number of processes in a cluster.

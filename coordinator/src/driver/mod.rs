@@ -28,6 +28,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::time::Instant;
+use tokio_util::task::TaskTracker;
 use unanimo_core::coordinator::IdClocks;
 use unanimo_core::table::Horizon;
 use unanimo_core::{ClusterId, ParticipantId};
@@ -50,6 +51,7 @@ pub(crate) use operators::{
 pub(crate) use participant_calls::{Failure, HealthReport, is_without_reply};
 use participant_versions::ParticipantVersions;
 use registrations::PendingRegistrations;
+pub(crate) use requests::Timing;
 use state::DriverState;
 use state::in_doubt::InDoubtTransactions;
 use transaction_usage::Load;
@@ -69,6 +71,8 @@ struct RequestState {
     versions: ParticipantVersions,
     backups: Backups,
     auditor: Auditor,
+    /// Counts the answers that wait for members to apply a commit.
+    waiting_answers: TaskTracker,
 }
 
 impl Driver {
@@ -94,6 +98,7 @@ impl Driver {
             versions: ParticipantVersions::default(),
             backups: Backups::default(),
             auditor: Auditor::new(),
+            waiting_answers: TaskTracker::new(),
         });
         Self { shared, requests }
     }
@@ -161,9 +166,10 @@ impl Driver {
         self.shared.leader.running().hand_over();
         let deadline = Instant::now() + timeout;
         loop {
-            let all_answered = self.shared.usage.in_flight() == 0;
-            // Sleeps once more after the last answer, so that the last decisions are sent to the members.
+            let all_decided = self.shared.usage.in_flight() == 0;
+            // Sleeps once more after the last decision, so that it is sent to the members, and its answer has begun to wait for them.
             tokio::time::sleep(Duration::from_millis(10)).await;
+            let all_answered = all_decided && self.requests.waiting_answers.is_empty();
             if all_answered || Instant::now() >= deadline {
                 return;
             }

@@ -110,7 +110,7 @@ async fn commit(cluster: &TestCluster) -> Duration {
         }],
         voting_timeout_ms: 60_000,
         idempotency_key: String::new(),
-        identity: String::new(),
+        ..Default::default()
     };
     let mut client = cluster.coordinator(0).await;
     let begun = Instant::now();

@@ -5,6 +5,7 @@
 // first.
 mod abandoned_connections;
 mod another_language;
+mod applied;
 mod audit;
 #[allow(dead_code)]
 #[path = "../../../proto/tests/proto/authority.rs"]

@@ -104,9 +104,8 @@ async fn is_committed(client: &mut CoordinatorClient<Channel>, transaction: Tran
         transaction: transaction.to_string(),
     };
     let reply = until_known(async || client.get_outcome(request.clone()).await).await;
-    let committed = Outcome::Committed(v1::Committed {});
     match reply.unwrap().into_inner().known {
-        Some(Known::Outcome(outcome)) => outcome.outcome == Some(committed),
+        Some(Known::Outcome(outcome)) => matches!(outcome.outcome, Some(Outcome::Committed(_))),
         Some(Known::Undecided(_)) | None => false,
     }
 }

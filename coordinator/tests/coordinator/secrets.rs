@@ -47,6 +47,7 @@ async fn no_log_error_or_metric_shows_a_key_or_an_operation() {
         transaction: new_transaction().to_string(),
         branches: vec![branch],
         voting_timeout_ms: 0,
+        ..Default::default()
     };
     let refused = until_known(async || {
         let mut coordinator = CoordinatorClient::new(client.clone());

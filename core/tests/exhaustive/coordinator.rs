@@ -233,6 +233,7 @@ impl State {
                 }
             }
             Message::Acknowledged { witness } => TransactionInput::Acknowledged { participant, witness },
+            Message::Applied => TransactionInput::Applied { participant },
             Message::Expired => return,
             Message::Inquire { request, members } => {
                 return self.handle_inquiry(model, (node, member, transaction), request, members);

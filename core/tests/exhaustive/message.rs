@@ -43,6 +43,8 @@ pub(crate) enum Message {
     },
     /// Sent instead of a vote if the transaction is closed at the member.
     Expired,
+    /// The notice that a Commit is visible.
+    Applied,
     Acknowledged {
         witness: Option<Witness>,
     },
@@ -69,6 +71,7 @@ impl Envelope {
             Message::Inquire { .. }
             | Message::Voted { .. }
             | Message::Expired
+            | Message::Applied
             | Message::Acknowledged { .. } => true,
             Message::Prepare { .. }
             | Message::Commit { .. }

@@ -130,6 +130,11 @@ impl Protocol {
         self.scope.requests[usize::from(request)].1
     }
 
+    /// Only the first member sends notices, which limits the state space. The other one stands for a participant without them.
+    fn sends_notices(&self, member: u8) -> bool {
+        self.scope.notices && member == 0
+    }
+
     fn first_state(&self) -> State {
         let mut raft = Raft::default();
         raft.table.apply(&Command::Configure(Setting::Level {
@@ -276,6 +281,9 @@ impl Protocol {
                 end,
             };
             match work {
+                Work::Commit(_) if self.sends_notices(member) && !at.unsynced.contains(&transaction) => {
+                    actions.push(finish(WorkResult::Visible));
+                }
                 Work::Commit(_) | Work::Abort => actions.push(finish(WorkResult::Applied)),
                 Work::Prepare(_)
                     if self.scope.contended && at.holds.iter().any(|other| *other != transaction) =>

@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use unanimo_core::participant::{
-    Admission, JournalState, Recovery, Watermark, commit_witness, must_apply, vote_witness,
+    Admission, CommitCall, JournalState, Recovery, Watermark, commit_witness, is_notice_due, must_apply,
+    vote_witness,
 };
 use unanimo_core::registration::{RegistrationPurpose, RegistrationReply, RegistrationVerdict};
 use unanimo_core::table::{Addresses, Command, CommandResult, RegistryEntry, Witness};
@@ -34,6 +35,8 @@ pub(crate) enum WorkResult {
     Answered(MemberVote),
     /// The resource manager votes Yes, but only after the deadline.
     LateYes,
+    /// The commit is visible, but not durable. The work continues.
+    Visible,
     /// The decision is applied.
     Applied,
 }
@@ -72,6 +75,8 @@ pub(crate) struct Member {
     /// The transactions with holds. In a `contended` scope there is at most one.
     pub(crate) holds: BTreeSet<u8>,
     pub(crate) work: BTreeSet<(u8, Work)>,
+    /// The commits that are visible and await their forced write.
+    pub(crate) unsynced: BTreeSet<u8>,
     pub(crate) knows_watermark: bool,
     pub(crate) generation: Generation,
     start_position: Position,
@@ -210,6 +215,7 @@ impl State {
             Message::Inquire { .. }
             | Message::Voted { .. }
             | Message::Expired
+            | Message::Applied
             | Message::Acknowledged { .. } => {
                 unreachable!("message for a coordinator delivered to a participant")
             }
@@ -302,8 +308,15 @@ impl State {
         (transaction, work): (u8, Work),
         end: WorkResult,
     ) {
+        if end == WorkResult::Visible {
+            self.member_mut(member).unsynced.insert(transaction);
+            let facts = std::sync::Arc::make_mut(&mut self.facts);
+            facts.visible.insert((member, transaction));
+            return self.send_notices(model, member, transaction);
+        }
         let changed = self.member_mut(member);
         changed.work.remove(&(transaction, work));
+        changed.unsynced.remove(&transaction);
         let input = match (work, end) {
             (Work::Prepare(request), WorkResult::Answered(MemberVote::Yes) | WorkResult::LateYes) => {
                 changed.holds.insert(transaction);
@@ -332,6 +345,28 @@ impl State {
         };
         let now = if end == WorkResult::LateYes { DEADLINE } else { NOW };
         self.step_branch_at(model, member, transaction, input, None, now);
+    }
+
+    /// Tells the nodes that wait for an acknowledgement if the commit is applied.
+    fn send_notices(&mut self, model: &Protocol, member: u8, transaction: u8) {
+        let from = self.member(member);
+        let call = match from.unsynced.contains(&transaction) {
+            true => CommitCall::Returned,
+            false => CommitCall::Pending,
+        };
+        let is_due = |branch| is_notice_due(branch, call);
+        if !model.sends_notices(member) || !from.branches.get(&transaction).is_some_and(is_due) {
+            return;
+        }
+        let waiting = from.pending_deliveries.get(&transaction).cloned();
+        for node in waiting.unwrap_or_default() {
+            self.send(Envelope {
+                node,
+                member,
+                transaction,
+                message: Message::Applied,
+            });
+        }
     }
 
     /// Applies the effect idempotently.
@@ -592,6 +627,7 @@ impl State {
             self.member_mut(member).branches.insert(transaction, after);
         }
         self.execute_branch_effects(model, member, transaction, effects, node);
+        self.send_notices(model, member, transaction);
     }
 
     /// Only the decision releases a promise (R3), and a member that promised never aborts a committed transaction.

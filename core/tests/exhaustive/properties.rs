@@ -1,9 +1,9 @@
 //! Properties that hold in every state, and outcomes that some state has to reach.
 
 use stateright::{Model as _, Property};
-use unanimo_core::coordinator::{OutcomeStep, Refusal};
+use unanimo_core::coordinator::{OutcomeStep, Refusal, unapplied};
 use unanimo_core::table::View as _;
-use unanimo_core::{Branch, BranchPhase, Finish, TransactionPhase};
+use unanimo_core::{Branch, BranchPhase, Finish, Members, TransactionPhase};
 
 use super::Protocol;
 use super::message::{MemberVote, Message};
@@ -15,7 +15,7 @@ use super::state::State;
 type Check = fn(&Protocol, &State) -> bool;
 
 /// Rules, by the names of `docs/protocol.md`.
-const ALWAYS: [(&str, Check); 14] = [
+const ALWAYS: [(&str, Check); 16] = [
     ("R1 one decision", |model, state| {
         is_unbroken(state, Rule::OneDecision) && one_decision(model, state)
     }),
@@ -35,6 +35,11 @@ const ALWAYS: [(&str, Check); 14] = [
         is_unbroken(state, Rule::TakeoverAdopts)
     }),
     ("R7 retention", nothing_is_forgotten_early),
+    (
+        "R7 acknowledged commits are durable",
+        acknowledged_commits_are_durable,
+    ),
+    ("answers wait until commits are visible", answers_wait_for_members),
     ("R9 once", |_, state| is_unbroken(state, Rule::Once)),
     ("R9 no alarm", |_, state| is_unbroken(state, Rule::NoAlarm)),
     (
@@ -95,6 +100,12 @@ pub(crate) fn of(scope: &Scope) -> Vec<Property<Protocol>> {
             },
         ));
     }
+    if scope.notices {
+        properties.push(Property::sometimes(
+            "answered before the commit is durable",
+            answered_before_durable,
+        ));
+    }
     if scope.old_copies > 0 {
         properties.push(Property::sometimes(
             "an old copy is refused",
@@ -143,6 +154,52 @@ fn nothing_is_forgotten_early(model: &Protocol, state: &State) -> bool {
         let recipients = (0..MEMBERS as u8).filter(|number| first.recipients & (1 << number) != 0);
         let mut done = recipients.map(|number| state.member(number).done.contains_key(transaction));
         !gone || (state.has_closed(model, *transaction) && (!first.commit || done.all(|done| done)))
+    })
+}
+
+/// The table stops waiting for a member only when the commit is durable there. A notice does not count (R7).
+fn acknowledged_commits_are_durable(model: &Protocol, state: &State) -> bool {
+    commit_recipients(state).all(|(transaction, number)| {
+        let (record, member) = (state.record(model.names.id(transaction)), state.member(number));
+        let is_awaited =
+            record.is_some_and(|record| record.unacknowledged.contains(model.names.participant(number)));
+        is_awaited || member.done.contains_key(&transaction) || member.has_old_copy
+    })
+}
+
+/// At whichever node an initiator asks, the answer waits for every member at which the commit has not been visible.
+fn answers_wait_for_members(model: &Protocol, state: &State) -> bool {
+    commit_recipients(state).all(|(transaction, number)| {
+        let member = state.member(number);
+        let was_visible =
+            state.facts.visible.contains(&(number, transaction)) || member.done.contains_key(&transaction);
+        let waits =
+            |node| awaited_at(model, state, node, transaction).contains(model.names.participant(number));
+        was_visible || member.has_old_copy || (0..2).all(waits)
+    })
+}
+
+fn answered_before_durable(model: &Protocol, state: &State) -> bool {
+    commit_recipients(state).any(|(transaction, number)| {
+        let answers = |node| awaited_at(model, state, node, transaction).is_empty();
+        !state.member(number).done.contains_key(&transaction) && (0..2).any(answers)
+    })
+}
+
+/// The members for which this node delays its answer to a committed transaction.
+fn awaited_at(model: &Protocol, state: &State, node: u8, transaction: u8) -> Members {
+    let running = state.node(node).running.get(&transaction);
+    let applied = running.map(|running| running.transaction.applied().clone());
+    let record = state.record(model.names.id(transaction));
+    unapplied(record.as_ref(), &applied.unwrap_or_default())
+}
+
+/// Each committed transaction with each member that has to apply it.
+fn commit_recipients(state: &State) -> impl Iterator<Item = (u8, u8)> {
+    let commits = state.facts.decided.iter().filter(|(_, first)| first.commit);
+    commits.flat_map(|(transaction, first)| {
+        let recipients = (0..MEMBERS as u8).filter(move |number| first.recipients & (1 << number) != 0);
+        recipients.map(move |number| (*transaction, number))
     })
 }
 

@@ -1,6 +1,6 @@
 //! The rules that a step may break, and counters of steps.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// The rules of `docs/protocol.md` that are checked at each step. R7 and R11 are checked on states.
@@ -23,6 +23,8 @@ pub(crate) enum Rule {
 pub(crate) struct Facts {
     /// The first applied decision of each transaction, even after the table has forgotten it.
     pub(crate) decided: BTreeMap<u8, Outcome>,
+    /// The commits that were visible before they were durable, as member and transaction.
+    pub(crate) visible: BTreeSet<(u8, u8)>,
     /// The violations on the path.
     pub(crate) broken: BTreeMap<Rule, &'static str>,
 }

@@ -49,6 +49,8 @@ pub(crate) struct Scope {
     pub(crate) renewals: u8,
     /// The number of crashes after which the disk may be an old copy.
     pub(crate) old_copies: u8,
+    /// Whether the first member's commits are visible before they are durable, and it sends notices of that.
+    pub(crate) notices: bool,
 }
 
 impl Scope {
@@ -73,6 +75,7 @@ impl Scope {
             generations: false,
             renewals: 0,
             old_copies: 0,
+            notices: false,
         }
     }
 

@@ -83,6 +83,9 @@ pub(crate) struct RunArguments {
     /// Transfers in flight.
     #[arg(long, default_value_t = 64, value_name = "N", value_parser = from_one_to(2000))]
     pub(crate) in_flight: usize,
+    /// Take the answer to a transfer once it is decided, instead of once the banks have applied it.
+    #[arg(long, conflicts_with = "tls_change")]
+    pub(crate) early_answer: bool,
     /// Where bank-north keeps its accounts. With postgres and mariadb the program starts a private server.
     #[arg(long, value_name = "STORAGE", default_value = "embedded")]
     pub(crate) bank_north: Storage,

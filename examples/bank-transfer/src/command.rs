@@ -118,6 +118,7 @@ async fn transfer(arguments: RunArguments) -> Result<ExitCode, AnyError> {
             in_flight: arguments.in_flight,
             timeout: TIMEOUT,
         },
+        early_answer: arguments.early_answer,
         schedule: schedule(&arguments),
         tls_change: arguments.tls_change,
         audit_every: arguments.audit_every,

@@ -7,7 +7,7 @@ use std::time::Duration;
 use local_processes::{CertificatesError, ProcessError};
 use thiserror::Error;
 use tokio::time::{Instant, sleep};
-use unanimo_client::{Client, ClientError, Credentials, CredentialsError};
+use unanimo_client::{AnswerWhen, Client, ClientError, ClientOptions, Credentials, CredentialsError};
 use unanimo_core::IdError;
 use unanimo_proto::transport::{BadAddress, Clock as _, PlainText, SystemClock, TcpConnector, TlsConnector};
 
@@ -46,6 +46,8 @@ pub struct Options {
     pub seed: Option<u64>,
     /// Options of the load.
     pub load: LoadOptions,
+    /// Whether transfers are answered before the banks have applied them. A TLS change ignores this.
+    pub early_answer: bool,
     /// The faults to inject.
     pub schedule: Schedule,
     /// A TLS change to execute instead of the faults. The load ends when the change is complete.
@@ -188,7 +190,7 @@ async fn run_and_audit(
         observer,
         application,
         credentials,
-    } = Callers::new(cluster, options.tls_change)?;
+    } = Callers::new(cluster, &options)?;
     let databases = cluster.databases().clone();
 
     wait_for_start(cluster, &observer, progress).await?;
@@ -348,19 +350,23 @@ struct Callers {
 }
 
 impl Callers {
-    fn new(cluster: &Cluster, change: Option<TlsChange>) -> Result<Self, Problem> {
+    fn new(cluster: &Cluster, options: &Options) -> Result<Self, Problem> {
         let (addresses, name) = (cluster.addresses(), CLUSTER.parse()?);
         let coordinators = addresses.coordinators();
         let Some(certificates) = cluster.certificates() else {
+            let mut client = ClientOptions::new(name, coordinators);
+            if options.early_answer {
+                client.answer_when = AnswerWhen::Decided;
+            }
             return Ok(Self {
                 observer: Observer::new(addresses, &TcpConnector::default())?,
-                application: Application::new(Client::connect(name, coordinators)?),
+                application: Application::new(Client::new(client, TcpConnector::shared().as_ref())?),
                 credentials: Vec::new(),
             });
         };
         let operator = Credentials::open(certificates.of_operator())?;
         let own = Credentials::open(certificates.of(APPLICATION))?;
-        let (plain_text, client) = match change {
+        let (plain_text, client) = match options.tls_change {
             // The observer has to reach processes with and without TLS during the change.
             Some(TlsChange::FromPlainText) => (PlainText::Allowed, Client::connect(name, coordinators)?),
             Some(TlsChange::Authority) | None => {

@@ -349,6 +349,9 @@ fn clients(
     let client = |nodes: Vec<String>| -> Result<Client, ExecutorError> {
         let mut options = ClientOptions::new(CLUSTER.parse()?, nodes);
         options.voting_timeout = Some(timeout);
+        // The taps pass on no notices, so an answer would wait for lingering acknowledgements. The early answer is also the harder case: the
+        // next operation may reach a member before the decision does.
+        options.answer_when = unanimo_client::AnswerWhen::Decided;
         Ok(connections.client(options)?)
     };
     let mut nodes = BTreeMap::new();

@@ -8,6 +8,7 @@ use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
+use unanimo_core::participant::{CommitCall, is_notice_due};
 use unanimo_core::table::{ClusterIdentity, Witness};
 use unanimo_core::{Branch, BranchInput, BranchPhase, JoinAnswer, Record, Timestamp};
 use unanimo_proto::{Inquiry, PrepareVote};
@@ -29,6 +30,8 @@ pub(crate) struct Entry {
     pub(crate) promised_to: Option<ClusterIdentity>,
     /// The sync of the shared journal that covers its commit, if this process has performed that sync.
     pub(crate) synced_at: Option<Witness>,
+    /// The progress of the resource manager's `commit`.
+    pub(crate) commit_call: CommitCall,
     /// Whether the branch table has the branch, so that the entry can be evicted.
     pub(crate) is_stored: bool,
     pub(crate) votes: Waiters<PrepareVote>,
@@ -64,6 +67,7 @@ impl Entry {
             promised_at: None,
             promised_to: None,
             synced_at: None,
+            commit_call: CommitCall::Pending,
             is_stored,
             votes: Waiters::new(),
             acknowledgements: Waiters::new(),
@@ -167,6 +171,15 @@ impl Entry {
         }
     }
 
+    /// Tells the callers that wait for an acknowledgement if the commit is applied.
+    pub(super) fn send_notices(&mut self) {
+        if is_notice_due(&self.branch, self.commit_call) {
+            for waiter in &mut self.acknowledgements {
+                waiter.handle.notify_applied();
+            }
+        }
+    }
+
     /// Refuses all callers that wait for an acknowledgement: the branch waits for an operator.
     pub(crate) fn refuse_acknowledgements(&mut self) {
         for waiter in self.acknowledgements.drain(..) {
@@ -239,6 +252,8 @@ pub(crate) struct Waiter<A> {
 pub(crate) trait ReplyHandle<A>: Send {
     /// Sends the answer. It runs under the lock of a shard, so it must neither block nor step a branch.
     fn reply(self: Box<Self>, answer: Result<A, Refusal>);
+    /// Reports that the commit is applied, once, if the caller has asked for that. Like `reply`, it runs under the lock of a shard.
+    fn notify_applied(&mut self) {}
     /// Whether the caller has disconnected.
     fn is_abandoned(&self) -> bool;
 }

@@ -16,7 +16,7 @@ use futures::FutureExt as _;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
-use unanimo_core::participant::{Admission, MAX_AHEAD, ReadOnlyBranches, Watermark};
+use unanimo_core::participant::{Admission, CommitCall, MAX_AHEAD, ReadOnlyBranches, Watermark};
 use unanimo_core::table::Witness;
 use unanimo_core::{Branch, BranchInput, BranchPhase, Finish, Resolution, Timestamp, TransactionId};
 use unanimo_proto::BadContext;
@@ -260,7 +260,16 @@ impl Branches {
     pub(super) fn repeat_commit(self: &Arc<Self>, transaction: TransactionId) {
         if let Some(decision) = self.inspect(transaction, |entry| entry?.pending_decision()) {
             let redo = decision.holds.into_redo();
-            self.call(transaction, self.effects.commit_call(transaction, redo));
+            self.note_commit_call(transaction, CommitCall::Pending);
+            self.call(transaction, self.effects.commit_call(self, transaction, redo));
+        }
+    }
+
+    /// Notes the progress of a commit that needs a `sync`. Initiators wait for the commit, but not for the `sync`.
+    fn note_commit_call(&self, transaction: TransactionId, call: CommitCall) {
+        if let Some(entry) = self.shards.lock(transaction).get_mut(&transaction) {
+            entry.commit_call = call;
+            entry.send_notices();
         }
     }
 
@@ -314,7 +323,7 @@ impl Branches {
         let effects = entry.branch.advance(input, now);
         self.accounting.note_step(before, entry, now);
         self.arm_deadline_timer(entry, now);
-        if let Err(reason) = self.effects.execute(entry, effects, requester, now) {
+        if let Err(reason) = self.effects.execute(self, entry, effects, requester, now) {
             // Pending calls get the reason when the lifecycle stops.
             self.lifecycle.stop(reason);
         }

@@ -246,6 +246,9 @@ pub trait ResourceManager: Send + Sync + 'static {
     /// Applies the effects, and returns whether they are on disk. Releases the holds once the effects are durable. It is idempotent, even
     /// across a restart: a repeated call changes nothing, and returns the same result.
     ///
+    /// The initiator waits for this call, and may read right after it, so the effects are visible when it returns. To share a forced write
+    /// among commits without delaying their initiators, return [`Durable::AfterSync`].
+    ///
     /// # Errors
     ///
     /// Retried after `Unavailable`.

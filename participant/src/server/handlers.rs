@@ -68,6 +68,8 @@ struct StreamReply<A> {
     call: metrics::Call,
     responder: Responder<Participants>,
     reply: fn(&EndpointHandlers, A) -> Result<ParticipantReply, Refusal>,
+    /// Whether the caller has asked for notice of an applied commit, and has not had it.
+    owes_notice: bool,
 }
 
 impl<A> ReplyHandle<A> for StreamReply<A> {
@@ -80,6 +82,15 @@ impl<A> ReplyHandle<A> for StreamReply<A> {
         let answer = replied.map(|reply| handlers.to_answer(reply));
         let answer = handlers.count_refusal(self.call, answer.map_err(Status::from));
         self.responder.send(answer);
+    }
+
+    fn notify_applied(&mut self) {
+        if std::mem::take(&mut self.owes_notice)
+            && let Some(handlers) = self.handlers.upgrade()
+        {
+            self.responder
+                .notify(handlers.to_answer(ParticipantReply::Applied));
+        }
     }
 
     fn is_abandoned(&self) -> bool {
@@ -129,7 +140,11 @@ impl EndpointHandlers {
                     Ok(ParticipantReply::Committed { reached })
                 };
                 let span = self.span("Participant/Commit", trace, message.transaction);
-                span.enter(|| self.begin_commit(&message, self.stream_reply(kind, responder, committed)));
+                span.enter(|| {
+                    let mut handle = self.stream_reply(kind, responder, committed);
+                    handle.owes_notice = message.wants_notice;
+                    self.begin_commit(&message, handle);
+                });
             }
             ParticipantMessage::Abort(message) => {
                 let aborted = |_: &Self, _| Ok(ParticipantReply::Aborted);
@@ -144,13 +159,14 @@ impl EndpointHandlers {
         call: metrics::Call,
         responder: Responder<Participants>,
         reply: fn(&Self, A) -> Result<ParticipantReply, Refusal>,
-    ) -> Box<dyn ReplyHandle<A>> {
+    ) -> Box<StreamReply<A>> {
         Box::new(StreamReply {
             _span: Span::current(),
             handlers: Arc::downgrade(self),
             call,
             responder,
             reply,
+            owes_notice: false,
         })
     }
 

@@ -141,7 +141,7 @@ impl Store {
             self.journal.append_lazily(payload)
         } else {
             // The record lingers; `end_linger` flushes a Prepared record. An outcome can wait, because the branch holds nothing and
-            // its initiator has been answered: the linger delays only the acknowledgement.
+            // its initiator needs only the notice: the linger delays only the acknowledgement.
             self.journal.append_lingering(payload, |_| ())
         };
         let sequence = sequence.map_err(refused_append)?;

@@ -19,6 +19,7 @@ mod load_balancer;
 mod log_limits;
 mod messages;
 mod metrics;
+mod notices;
 mod recovery;
 mod repeated_calls;
 mod serving;

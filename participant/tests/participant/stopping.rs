@@ -82,6 +82,7 @@ impl Coordinator {
             request_hash: commit_hash(),
             epoch: 1,
             watermark: None,
+            wants_notice: false,
         };
         self.call(ParticipantMessage::Commit(message)).await
     }

@@ -21,6 +21,8 @@ pub struct CommitMessage {
     pub epoch: u64,
     /// Transactions below it are closed (R7); none if nothing is closed yet.
     pub watermark: Option<TransactionId>,
+    /// Whether the coordinator wants [notice](crate::ParticipantReply::Applied) once the commit is applied. Only a stream carries notices.
+    pub wants_notice: bool,
 }
 
 impl CommitMessage {
@@ -47,6 +49,7 @@ impl TryFrom<v1::CommitRequest> for CommitMessage {
             request_hash: hash_from_wire(&message.request_hash)?,
             epoch: message.epoch,
             watermark: watermark_from_wire(&message.watermark)?,
+            wants_notice: false,
         })
     }
 }

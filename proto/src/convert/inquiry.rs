@@ -76,7 +76,7 @@ impl InquiryAnswer {
     pub fn to_wire(self, transaction: impl ToString) -> v1::InquiryAnswer {
         use v1::inquiry_answer::Answer;
         let answer = match self {
-            Self::Decided(Decision::Commit) => Answer::Committed(v1::Committed {}),
+            Self::Decided(Decision::Commit) => Answer::Committed(v1::Committed::default()),
             Self::Decided(Decision::Abort(reason)) => Answer::Aborted(aborted_to_wire(reason)),
             Self::Undecided => Answer::Undecided(v1::Undecided {}),
             Self::Refused { reason, message } => Answer::Refused(v1::InquiryRefused {

@@ -1,6 +1,7 @@
 //! Outcomes for initiators, and the reasons of aborts.
 
-use unanimo_core::{AbortReason, Decision};
+use unanimo_core::coordinator::AnswerWhen;
+use unanimo_core::{AbortReason, Decision, Members};
 
 use super::{MalformedMessage, members_to_wire, names_from_wire, participant_from_wire};
 use crate::v1;
@@ -12,7 +13,7 @@ pub struct Outcome(pub Decision);
 impl From<Outcome> for v1::Outcome {
     fn from(Outcome(decision): Outcome) -> Self {
         let outcome = match decision {
-            Decision::Commit => v1::outcome::Outcome::Committed(v1::Committed {}),
+            Decision::Commit => v1::outcome::Outcome::Committed(v1::Committed::default()),
             Decision::Abort(reason) => v1::outcome::Outcome::Aborted(aborted_to_wire(reason)),
         };
         Self {
@@ -26,11 +27,60 @@ impl TryFrom<Option<v1::Outcome>> for Outcome {
 
     fn try_from(outcome: Option<v1::Outcome>) -> Result<Self, MalformedMessage> {
         match outcome.and_then(|outcome| outcome.outcome) {
-            Some(v1::outcome::Outcome::Committed(v1::Committed {})) => Ok(Self(Decision::Commit)),
+            Some(v1::outcome::Outcome::Committed(_)) => Ok(Self(Decision::Commit)),
             Some(v1::outcome::Outcome::Aborted(aborted)) => {
                 Ok(Self(Decision::Abort(reason_from_wire(aborted)?)))
             }
             None => Err(MalformedMessage::Missing { field: "outcome" }),
+        }
+    }
+}
+
+impl v1::Outcome {
+    /// A commit whose answer has waited for the members, with those that have not applied it in time.
+    pub fn applied_except(unapplied: &Members) -> Self {
+        let visibility = Some(v1::committed::Visibility {
+            unapplied: members_to_wire(unapplied),
+        });
+        Self {
+            outcome: Some(v1::outcome::Outcome::Committed(v1::Committed { visibility })),
+        }
+    }
+
+    /// The members that have not applied the commit in time. None for an abort, and for an answer that has not waited.
+    ///
+    /// # Errors
+    ///
+    /// A name is malformed.
+    pub fn unapplied(&self) -> Result<Option<Members>, MalformedMessage> {
+        let Some(v1::outcome::Outcome::Committed(v1::Committed {
+            visibility: Some(visibility),
+        })) = &self.outcome
+        else {
+            return Ok(None);
+        };
+        let names = visibility
+            .unapplied
+            .iter()
+            .map(|name| participant_from_wire(name));
+        names.collect::<Result<_, _>>().map(Some)
+    }
+}
+
+impl From<AnswerWhen> for v1::AnswerWhen {
+    fn from(when: AnswerWhen) -> Self {
+        match when {
+            AnswerWhen::Applied => Self::Unspecified,
+            AnswerWhen::Decided => Self::Decided,
+        }
+    }
+}
+
+impl From<v1::AnswerWhen> for AnswerWhen {
+    fn from(when: v1::AnswerWhen) -> Self {
+        match when {
+            v1::AnswerWhen::Unspecified => Self::Applied,
+            v1::AnswerWhen::Decided => Self::Decided,
         }
     }
 }

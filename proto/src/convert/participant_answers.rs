@@ -29,6 +29,8 @@ pub struct ParticipantAnswer {
 pub enum ParticipantReply {
     /// Reply to a Prepare.
     Voted(PrepareVote),
+    /// Notice for a Commit on a stream: the effects are visible, but perhaps not durable. The reply to the call follows.
+    Applied,
     /// Reply to a Commit: the effects are durable.
     Committed {
         /// The end of the journal at the acknowledgement, if the participant reports it.
@@ -100,6 +102,7 @@ fn write(last: &mut Option<Sender>, answer: ParticipantAnswer) -> (Option<wire::
             let position = reached.map(|reached| reached.position.0);
             (reached, Answer::Committed(wire::Committed { position }))
         }
+        ParticipantReply::Applied => (None, Answer::Applied(wire::Applied {})),
         ParticipantReply::Aborted => (None, Answer::Aborted(wire::Aborted {})),
     };
     // An answer without a journal position needs no generation. It reuses the previous one, so that an unchanged sender is omitted.
@@ -153,6 +156,7 @@ fn read(last: &mut Option<Sender>, answer: v1::ParticipantAnswer) -> AnswerResul
         Answer::Committed(wire::Committed { position }) => ParticipantReply::Committed {
             reached: position.map(witness),
         },
+        Answer::Applied(wire::Applied {}) => ParticipantReply::Applied,
         Answer::Aborted(wire::Aborted {}) => ParticipantReply::Aborted,
         Answer::Error(_) => unreachable!("error answers are returned before this match"),
     };

@@ -12,7 +12,7 @@ use super::{
     participant_from_wire, trace_from_wire, trace_to_wire, watermark_from_wire, watermark_to_wire,
 };
 use crate::v1;
-use crate::v1::participant_call::{self as wire, Call};
+use crate::v1::participant_call::{self as wire, Call, commit::Notice};
 
 /// A call from a coordinator to a participant.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -127,7 +127,15 @@ impl LastCall {
                 receipt: message.receipt.as_deref().map(receipt_to_wire),
                 remaining_ms: u32::try_from(message.remaining.as_millis()).unwrap_or(u32::MAX),
             }),
-            ParticipantMessage::Commit(_) => Call::Commit(wire::Commit {}),
+            ParticipantMessage::Commit(message) => {
+                let notice = match message.wants_notice {
+                    true => Notice::Applied,
+                    false => Notice::Unspecified,
+                };
+                Call::Commit(wire::Commit {
+                    notice: notice.into(),
+                })
+            }
             ParticipantMessage::Abort(_) => Call::Abort(wire::Abort {}),
         };
         v1::ParticipantCall {
@@ -213,12 +221,13 @@ impl LastCall {
                     watermark,
                 }))
             }
-            Call::Commit(wire::Commit {}) => ParticipantMessage::Commit(CommitMessage {
+            Call::Commit(commit) => ParticipantMessage::Commit(CommitMessage {
                 transaction: TransactionId::from_u128(id)?,
                 participant,
                 request_hash,
                 epoch,
                 watermark,
+                wants_notice: commit.notice() == Notice::Applied,
             }),
             Call::Abort(wire::Abort {}) => ParticipantMessage::Abort(AbortMessage {
                 transaction: TransactionId::from_u128(id)?,

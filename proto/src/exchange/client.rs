@@ -8,20 +8,16 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use futures::stream::{BoxStream, Stream, StreamExt as _};
 use tokio::sync::oneshot;
-use tokio::time::{Instant, Sleep, sleep, timeout, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 use tonic::{Code, Status};
 
 use super::batching::BatchYield;
-use super::pending::{Listener, PendingCall, PendingCalls, ReplyTo, SendTiming, timed_out};
+use super::pending::{Listener, NoticeHandler, PendingCall, PendingCalls, ReplyTo, timed_out};
 use super::{Exchange, MESSAGE_BYTES};
 use crate::not_sent;
 
 /// How long the client uses unary calls with a server that has no streams. It then tries a stream again, in case the server was upgraded.
 const UNARY_PERIOD: Duration = Duration::from_secs(60);
-
-/// Linger: how long a low-priority call waits to be batched, because the receiver's overhead per message exceeds the cost of the calls in
-/// it. Members hold their locks while a call lingers. tokio's timers count whole milliseconds, so a call lingers for up to 2 ms.
-const LINGER: Duration = Duration::from_millis(1);
 
 type OpenResult<E> = Result<BoxStream<'static, Result<<E as Exchange>::Answers, Status>>, Status>;
 type StreamOpener<E> = Box<dyn Fn(CallStream<E>) -> BoxFuture<'static, OpenResult<E>> + Send + Sync>;
@@ -121,7 +117,21 @@ impl<E: Exchange> StreamClient<E> {
         request: impl Fn() -> E::Call,
         unary: impl FnOnce(E::Call) -> F,
     ) -> Result<E::Answer, Status> {
-        let answered = match self.start(request()) {
+        self.call_with_notice(request, None, unary).await
+    }
+
+    /// As [`call`](Self::call). `on_notice` receives a notice that precedes the answer.
+    ///
+    /// # Errors
+    ///
+    /// The errors of [`call`](Self::call).
+    pub async fn call_with_notice<F: Future<Output = Result<E::Answer, Status>>>(
+        &self,
+        request: impl Fn() -> E::Call,
+        on_notice: Option<NoticeHandler<E::Answer>>,
+        unary: impl FnOnce(E::Call) -> F,
+    ) -> Result<E::Answer, Status> {
+        let answered = match self.start(request(), on_notice) {
             StartedCall::Streamed {
                 answer,
                 guard: _guard,
@@ -156,7 +166,7 @@ impl<E: Exchange> StreamClient<E> {
             let called = Box::pin(timeout_at(deadline, self.within_timeout(unary(call)))).await;
             called.unwrap_or_else(|_| Err(deadline_passed()))
         };
-        let answered = match self.start(request()) {
+        let answered = match self.start(request(), None) {
             StartedCall::Streamed { guard, answer } => match timeout_at(deadline, answer).await {
                 Ok(answered) => answered.unwrap_or_else(|_| Err(stream_closed())),
                 Err(_) if guard.0.forget() => return Err(not_sent("no connection before the deadline")),
@@ -184,12 +194,12 @@ impl<E: Exchange> StreamClient<E> {
         listener: Arc<dyn Listener<E::Answer>>,
         number: usize,
         call: E::Call,
-        timing: SendTiming,
+        on_notice: Option<NoticeHandler<E::Answer>>,
     ) -> Result<PendingCall<E>, E::Call> {
         let Some(stream) = self.stream_for(&call) else {
             return Err(call);
         };
-        let added = stream.0.add(call, timing, ReplyTo::Listener(listener, number));
+        let added = stream.0.add(call, on_notice, ReplyTo::Listener(listener, number));
         added.map_err(|(call, _)| call)
     }
 
@@ -207,12 +217,12 @@ impl<E: Exchange> StreamClient<E> {
         answered.unwrap_or_else(|_| Err(timed_out(limit)))
     }
 
-    fn start(&self, call: E::Call) -> StartedCall<E> {
+    fn start(&self, call: E::Call, on_notice: Option<NoticeHandler<E::Answer>>) -> StartedCall<E> {
         let Some(stream) = self.stream_for(&call) else {
             return StartedCall::Unary(Box::new(call));
         };
         let (reply, answer) = oneshot::channel();
-        match stream.0.add(call, SendTiming::Urgent, ReplyTo::Caller(reply)) {
+        match stream.0.add(call, on_notice, ReplyTo::Caller(reply)) {
             Ok(call) => StartedCall::Streamed {
                 guard: ForgetOnDrop(call),
                 answer,
@@ -240,7 +250,6 @@ impl<E: Exchange> StreamClient<E> {
         let opening = (self.open)(CallStream {
             calls: Arc::clone(&calls),
             has_unsent: false,
-            linger: None,
             batch_yield: BatchYield::new(),
         });
         let guard = FailOnDrop(Arc::clone(&calls));
@@ -291,23 +300,7 @@ async fn receive_answers<E: Exchange>(opening: BoxFuture<'static, OpenResult<E>>
 pub struct CallStream<E: Exchange> {
     calls: Arc<PendingCalls<E>>,
     has_unsent: bool,
-    /// Set while all unsent calls linger.
-    linger: Option<Pin<Box<Sleep>>>,
     batch_yield: BatchYield,
-}
-
-// Only boxed fields are pinned.
-impl<E: Exchange> Unpin for CallStream<E> {}
-
-impl<E: Exchange> CallStream<E> {
-    /// Ready when a queued call must not linger, or when the linger time is over.
-    fn poll_linger(&mut self, context: &mut Context<'_>) -> Poll<()> {
-        if self.calls.poll_due(context).is_pending() {
-            let linger = self.linger.get_or_insert_with(|| Box::pin(sleep(LINGER)));
-            ready!(linger.as_mut().poll(context));
-        }
-        Poll::Ready(())
-    }
 }
 
 impl<E: Exchange> Stream for CallStream<E> {
@@ -319,9 +312,8 @@ impl<E: Exchange> Stream for CallStream<E> {
                 return Poll::Ready(None);
             }
             self.has_unsent = true;
-            ready!(self.poll_linger(context));
             ready!(self.batch_yield.poll_done(context));
-            (self.has_unsent, self.linger) = (false, None);
+            self.has_unsent = false;
             // Empty if the callers have cancelled all queued calls meanwhile.
             let batch = self.calls.take_batch();
             if !batch.is_empty() {

@@ -3,10 +3,10 @@
 //! A unary gRPC call costs more than all the work of a coordinator and a participant for one transaction. So concurrent calls are batched:
 //! [`StreamClient`] puts the waiting calls into one message, and [`answer`] executes each call individually and puts the ready answers
 //! into one message. Before it sends a message, the sender yields to ready tasks: transactions advance in lockstep, so their next calls can
-//! join the batch. A low-priority call may also linger: see [`SendTiming`].
+//! join the batch.
 //!
 //! The semantics are those of unary calls: the messages carry the same fields, a call fails with the same errors, and a broken
-//! stream leaves the outcome of each pending call unknown.
+//! stream leaves the outcome of each pending call unknown. Only a stream can carry a [notice](Exchange::is_notice) ahead of an answer.
 
 mod batching;
 mod client;
@@ -24,7 +24,7 @@ pub use batching::yield_to_ready_tasks;
 pub use client::{CallStream, StreamClient};
 pub use initiators::{InitiatorCall, Initiators, answer_initiators};
 pub use participants::{Participants, answer_participant};
-pub use pending::{Listener, PendingCall, SendTiming};
+pub use pending::{Listener, NoticeHandler, PendingCall};
 pub use server::{Answers, MAX_PENDING, Responder, answer, answer_later};
 
 /// Maximum size of the calls in one message, in bytes: a quarter of the message limit. Larger calls are made as unary calls, because they
@@ -46,8 +46,8 @@ pub trait Exchange: 'static {
 
     /// The approximate encoded size of the call, in bytes.
     fn bytes(call: &Self::Call) -> usize;
-    /// True if this call may block on locks that a queued Commit releases. Until it is answered, no call lingers.
-    fn may_block(_call: &Self::Call) -> bool {
+    /// Whether this is a notice: it reports the progress of a call, which stays pending until its answer.
+    fn is_notice(_answer: &Self::Answer) -> bool {
         false
     }
     /// Puts calls into one message.

@@ -7,7 +7,10 @@ use super::{Answers, Exchange, NumberedMessage, answer};
 use crate::convert::{answers_from_wire, answers_to_wire, calls_from_wire, calls_to_wire};
 use crate::transport::Peer;
 use crate::v1::participant_server::Participant;
-use crate::{MalformedMessage, ParticipantAnswer, ParticipantCall, ParticipantMessage, malformed_answer, v1};
+use crate::{
+    MalformedMessage, ParticipantAnswer, ParticipantCall, ParticipantMessage, ParticipantReply,
+    malformed_answer, v1,
+};
 
 /// Maximum size of a call without its operation, its members' names and its trace context, in bytes.
 const FIXED_BYTES: usize = 512;
@@ -36,8 +39,8 @@ impl Exchange for Participants {
         }
     }
 
-    fn may_block(call: &ParticipantCall) -> bool {
-        matches!(call.message, ParticipantMessage::Prepare(_))
+    fn is_notice(answer: &ParticipantAnswer) -> bool {
+        answer.reply == ParticipantReply::Applied
     }
 
     fn pack_calls(calls: Vec<NumberedMessage<ParticipantCall>>) -> v1::ParticipantCalls {

@@ -20,15 +20,8 @@ pub trait Listener<A>: Send + Sync {
     fn on_answer(&self, number: usize, answer: Result<A, Status>);
 }
 
-/// When a call is sent.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum SendTiming {
-    /// As soon as the connection has room and the ready tasks have run.
-    Urgent,
-    /// With the next `Urgent` call, or after a linger of one to two milliseconds. No call lingers while a call that [may
-    /// block](Exchange::may_block) is unanswered.
-    Linger,
-}
+/// Receives the first [notice](Exchange::is_notice) of one call. The stream holds none of its locks during this callback.
+pub type NoticeHandler<A> = Box<dyn FnOnce(A) + Send>;
 
 /// The recipient of a call's answer.
 pub(super) enum ReplyTo<A> {
@@ -62,11 +55,7 @@ struct PendingState<E: Exchange> {
     /// The subset that has not been sent, in order.
     unsent: VecDeque<NumberedMessage<E::Call>>,
     next: u64,
-    /// How many unanswered calls may block.
-    may_block: usize,
-    /// Whether an urgent call was queued, which ends the linger.
-    has_urgent: bool,
-    /// The sending task, while it has nothing to send or lingers.
+    /// The sending task, while it has nothing to send.
     sender: Option<Waker>,
     /// No more calls are added.
     closed: bool,
@@ -80,7 +69,7 @@ struct UnansweredCall<E: Exchange> {
     /// The number of timeout checks that had run when the call was queued. It gives the call's age without a timer per call, which would
     /// cost as much as sending the call.
     checks: u64,
-    may_block: bool,
+    on_notice: Option<NoticeHandler<E::Answer>>,
     reply_to: ReplyTo<E::Answer>,
 }
 
@@ -103,18 +92,21 @@ impl<E: Exchange> PendingCall<E> {
 }
 
 impl<E: Exchange> PendingState<E> {
-    fn remove_unanswered(&mut self, number: u64) -> Option<UnansweredCall<E>> {
+    fn find_unanswered(&self, number: u64) -> Option<usize> {
         let index = self
             .unanswered
             .binary_search_by_key(&number, |(number, _)| *number);
-        let (_, call) = self.unanswered.remove(index.ok()?)?;
-        self.may_block -= usize::from(call.may_block);
+        index.ok()
+    }
+
+    fn remove_unanswered(&mut self, number: u64) -> Option<UnansweredCall<E>> {
+        let (_, call) = self.unanswered.remove(self.find_unanswered(number)?)?;
         Some(call)
     }
 
-    /// Whether the unsent calls should not linger.
-    fn is_due(&self) -> bool {
-        self.may_block > 0 || self.has_urgent || self.unsent.len() >= PER_MESSAGE
+    fn take_notice_handler(&mut self, number: u64) -> Option<NoticeHandler<E::Answer>> {
+        let index = self.find_unanswered(number)?;
+        self.unanswered[index].1.on_notice.take()
     }
 
     /// Returns true if the call was still queued, in which case it is never sent.
@@ -131,8 +123,6 @@ impl<E: Exchange> PendingCalls<E> {
                 unanswered: VecDeque::new(),
                 unsent: VecDeque::new(),
                 next: 1,
-                may_block: 0,
-                has_urgent: false,
                 sender: None,
                 closed: false,
                 checks: 0,
@@ -146,7 +136,7 @@ impl<E: Exchange> PendingCalls<E> {
     pub(super) fn add(
         self: &Arc<Self>,
         call: E::Call,
-        timing: SendTiming,
+        on_notice: Option<NoticeHandler<E::Answer>>,
         reply_to: ReplyTo<E::Answer>,
     ) -> Result<PendingCall<E>, (E::Call, Status)> {
         let mut state = self.lock();
@@ -155,23 +145,15 @@ impl<E: Exchange> PendingCalls<E> {
         }
         let number = state.next;
         state.next += 1;
-        let may_block = E::may_block(&call);
-        state.may_block += usize::from(may_block);
-        state.has_urgent |= timing == SendTiming::Urgent;
         let (checks, is_first) = (state.checks, state.unanswered.is_empty());
         let unanswered = UnansweredCall {
             checks,
-            may_block,
+            on_notice,
             reply_to,
         };
         state.unanswered.push_back((number, unanswered));
         state.unsent.push_back((number, call));
-        // The first unsent call wakes the sender. Later calls wake it only if they end the linger.
-        let sender = if state.unsent.len() == 1 || state.is_due() {
-            state.sender.take()
-        } else {
-            None
-        };
+        let sender = state.sender.take();
         drop(state);
         if let Some(sender) = sender {
             sender.wake();
@@ -207,16 +189,6 @@ impl<E: Exchange> PendingCalls<E> {
         Poll::Pending
     }
 
-    /// Ready when the unsent calls should not linger.
-    pub(super) fn poll_due(&self, context: &mut Context<'_>) -> Poll<()> {
-        let mut state = self.lock();
-        if state.is_due() {
-            return Poll::Ready(());
-        }
-        state.sender = Some(context.waker().clone());
-        Poll::Pending
-    }
-
     /// Takes the next batch of unsent calls. The first call always fits.
     pub(super) fn take_batch(&self) -> Vec<NumberedMessage<E::Call>> {
         let mut state = self.lock();
@@ -226,19 +198,25 @@ impl<E: Exchange> PendingCalls<E> {
             bytes <= MESSAGE_BYTES
         });
         let count = fitting.count().max(1).min(state.unsent.len());
-        let batch = state.unsent.drain(..count).collect();
-        state.has_urgent &= !state.unsent.is_empty();
-        batch
+        state.unsent.drain(..count).collect()
     }
 
-    /// Passes each answer to its caller. An answer to an unknown call is dropped: its caller has stopped waiting.
+    /// Passes each notice and answer to its caller. One for an unknown call is dropped: its caller has stopped waiting.
     pub(super) fn answer(&self, answers: Vec<NumberedMessage<Result<E::Answer, Status>>>) {
         let mut state = self.lock();
-        let found: Vec<_> = answers
-            .into_iter()
-            .filter_map(|(number, answer)| Some((state.remove_unanswered(number)?, answer)))
-            .collect();
+        let (mut notices, mut found) = (Vec::new(), Vec::new());
+        for (number, answer) in answers {
+            match answer {
+                Ok(notice) if E::is_notice(&notice) => {
+                    notices.extend(state.take_notice_handler(number).map(|handler| (handler, notice)));
+                }
+                answer => found.extend(state.remove_unanswered(number).map(|call| (call, answer))),
+            }
+        }
         drop(state);
+        for (handler, notice) in notices {
+            handler(notice);
+        }
         for (call, answer) in found {
             call.reply_to.send(answer);
         }
@@ -285,7 +263,6 @@ impl<E: Exchange> PendingCalls<E> {
         let mut state = self.lock();
         let error = state.broken.get_or_insert(error).clone();
         let left = std::mem::take(&mut state.unanswered);
-        state.may_block = 0;
         state.unsent.clear();
         drop(state);
         for (_, call) in left {

@@ -125,6 +125,21 @@ impl<E: Exchange> Responder<E> {
         self.enqueue(answer);
     }
 
+    /// Sends a [notice](Exchange::is_notice) ahead of the answer. The caller must have asked for it, or it takes the notice for the answer.
+    pub fn notify(&self, notice: E::Answer) {
+        let Some(queue) = &self.queue else { return };
+        let mut state = queue.lock();
+        if state.closed {
+            return;
+        }
+        state.ready.push((self.number, Ok(notice)));
+        let wakes = state.ready.len() == 1;
+        drop(state);
+        if wakes {
+            queue.waker.wake();
+        }
+    }
+
     /// Whether the stream has ended, so that the answer would be discarded.
     pub fn is_closed(&self) -> bool {
         self.queue.as_ref().is_none_or(|queue| queue.lock().closed)

@@ -8,13 +8,12 @@ use std::time::Duration;
 
 use futures::{FutureExt as _, StreamExt as _, stream};
 use tokio::sync::{Notify, Semaphore, watch};
-use tokio::task::yield_now;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 use tonic::{Code, Status};
 use unanimo_core::table::Witness;
 use unanimo_core::{Generation, Operation, Position, RequestHash, Timestamp, TransactionId};
 use unanimo_proto::exchange::{
-    Exchange as _, Listener, MAX_PENDING, Participants, Responder, SendTiming, StreamClient, answer,
+    Exchange as _, Listener, MAX_PENDING, NoticeHandler, Participants, Responder, StreamClient, answer,
     answer_later,
 };
 use unanimo_proto::transport::MAX_MESSAGE_BYTES;
@@ -99,6 +98,7 @@ fn commit_at(participant: &str, number: u64) -> ParticipantCall {
         request_hash: RequestHash::from_bytes([7; 32]),
         epoch: 1,
         watermark: None,
+        wants_notice: false,
     };
     ParticipantCall {
         cluster: "test".parse().unwrap(),
@@ -593,7 +593,7 @@ async fn a_listener_gets_each_answer_with_the_number_of_its_call() {
     let client = server.new_client().with_timeout(Duration::from_millis(50));
     for (call, index) in [(11, 5), (12, 0), (13, 7)] {
         client
-            .call_for(Arc::clone(&answers) as _, index, commit(call), SendTiming::Urgent)
+            .call_for(Arc::clone(&answers) as _, index, commit(call), None)
             .unwrap();
     }
     let mut received = answers.wait_for(3).await;
@@ -602,7 +602,7 @@ async fn a_listener_gets_each_answer_with_the_number_of_its_call() {
     assert_eq!(received, [(5, Ok(11)), (0, Ok(12))]);
     assert_eq!(overdue, Some((7, Err("call timed out after 50ms".to_owned()))));
     let large = prepare(vec![0; MAX_MESSAGE_BYTES]);
-    let refused = client.call_for(Arc::clone(&answers) as _, 1, large.clone(), SendTiming::Urgent);
+    let refused = client.call_for(Arc::clone(&answers) as _, 1, large.clone(), None);
     assert_eq!(
         refused.err(),
         Some(large),
@@ -629,7 +629,7 @@ async fn a_broken_stream_fails_every_call_of_a_listener_that_is_not_forgotten() 
     });
     let begin = |call| {
         client
-            .call_for(Arc::clone(&answers) as _, call, commit(1), SendTiming::Urgent)
+            .call_for(Arc::clone(&answers) as _, call, commit(1), None)
             .ok()
             .unwrap()
     };
@@ -640,61 +640,31 @@ async fn a_broken_stream_fails_every_call_of_a_listener_that_is_not_forgotten() 
     assert_eq!(sent.load(Ordering::SeqCst), 2);
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_lingering_call_is_sent_with_the_next_urgent_one_or_after_the_linger_time() {
-    let (server, answers) = (TestServer::new(0), Arc::new(Answers::default()));
-    let client = server.new_client().with_timeout(Duration::from_secs(1));
-    let begin = |call, timing| {
-        let answers = Arc::clone(&answers) as _;
-        client.call_for(answers, 0, call, timing).ok().unwrap()
+#[tokio::test]
+async fn a_notice_reaches_its_caller_once_and_leaves_the_call_pending() {
+    let (responders, mut begun) = tokio::sync::mpsc::unbounded_channel();
+    let client: StreamClient<Participants> = StreamClient::new(move |calls| {
+        let responders = responders.clone();
+        let begin = move |call, responder| drop(responders.send((call, responder)));
+        let answers = answer_later::<Participants, _>(calls.map(Ok), pending(), MAX_PENDING, begin);
+        std::future::ready(Ok(answers)).boxed()
+    });
+    let answers = Arc::new(Answers::default());
+    let (noticed, notice) = tokio::sync::oneshot::channel();
+    let on_notice: NoticeHandler<ParticipantAnswer> = Box::new(move |notice| drop(noticed.send(notice)));
+    let called = client.call_for(Arc::clone(&answers) as _, 5, commit(11), Some(on_notice));
+    called.unwrap();
+    let (call, responder) = begun.recv().await.unwrap();
+    let ParticipantMessage::Commit(message) = call.unwrap().message else {
+        panic!("expected a Commit")
     };
-    let linger = |number| begin(commit(number), SendTiming::Linger);
-    let sent = || -> Vec<usize> {
-        let messages = server.messages.lock().unwrap();
-        messages.iter().map(|(calls, _)| *calls).collect()
+    let applied = ParticipantAnswer {
+        reply: ParticipantReply::Applied,
+        ..committed(&message)
     };
-    for number in 1..=20 {
-        linger(number);
-        yield_now().await;
-    }
-    assert_eq!(sent(), [0; 0], "calls were sent during the linger");
-    sleep(Duration::from_millis(4)).await;
-    assert_eq!(sent(), [20], "expected one batch after the linger");
-    linger(21);
-    yield_now().await;
-    let blocking = begin(prepare(Vec::new()), SendTiming::Urgent);
-    for number in 22..=41 {
-        yield_now().await;
-        linger(number);
-    }
-    let messages = sent();
-    assert!(
-        (2..10).contains(&messages[1]),
-        "expected 2 to 9 calls in the second batch: {messages:?}"
-    );
-    // The Prepare has no answer yet, and may block on locks that a Commit releases.
-    assert!(messages.iter().sum::<usize>() > 30, "{messages:?}");
-    blocking.forget();
-    let lingers_again = async |number| {
-        sleep(Duration::from_millis(4)).await;
-        let before = sent();
-        linger(number);
-        for _ in 0..20 {
-            yield_now().await;
-        }
-        assert_eq!(sent(), before, "a call must linger if no Prepare is pending");
-    };
-    lingers_again(42).await;
-    begin(prepare(Vec::new()), SendTiming::Urgent);
-    // Waits until all calls have timed out.
-    sleep(Duration::from_secs(2)).await;
-    lingers_again(45).await;
-    // The urgent call is batched with the lingering one, and the next call lingers again.
-    let before = sent().len();
-    begin(commit(46), SendTiming::Urgent);
-    for _ in 0..20 {
-        yield_now().await;
-    }
-    assert_eq!(sent()[before..], [2]);
-    lingers_again(47).await;
+    responder.notify(applied.clone());
+    assert_eq!(notice.await.unwrap(), applied);
+    responder.notify(applied);
+    responder.send(Ok(committed(&message)));
+    assert_eq!(answers.wait_for(1).await, [(5, Ok(11))]);
 }

@@ -84,6 +84,7 @@ fn call() -> impl Strategy<Value = ParticipantCall> {
                 request_hash,
                 epoch,
                 watermark,
+                wants_notice: in_bank,
             }),
             1 => ParticipantMessage::Abort(AbortMessage {
                 transaction,
@@ -127,7 +128,7 @@ fn answer() -> impl Strategy<Value = ParticipantAnswer> {
     });
     (
         one_of_few(participant(), names),
-        0..6,
+        0..7,
         witness,
         promise(),
         ".{0,20}",
@@ -150,6 +151,7 @@ fn answer() -> impl Strategy<Value = ParticipantAnswer> {
                     reached: Some(witness),
                 },
                 4 => ParticipantReply::Committed { reached: None },
+                5 => ParticipantReply::Applied,
                 _ => ParticipantReply::Aborted,
             };
             ParticipantAnswer {
@@ -519,7 +521,7 @@ proptest! {
         watermark in prop::option::of(transaction()),
     ) {
         let cluster = ClusterId::new("bank").unwrap();
-        let commit = CommitMessage { transaction, participant: participant.clone(), request_hash, epoch, watermark };
+        let commit = CommitMessage { transaction, participant: participant.clone(), request_hash, epoch, watermark, wants_notice: false };
         prop_assert_eq!(CommitMessage::try_from(commit.to_wire(&cluster)).unwrap(), commit);
         let abort = AbortMessage { transaction, participant, epoch, watermark };
         prop_assert_eq!(AbortMessage::try_from(abort.to_wire(&cluster)).unwrap(), abort);

@@ -49,8 +49,7 @@ impl Checkpointer {
     }
 
     /// As [`durable`](Self::durable), for a caller that may linger: the writer delays the checkpoint by up to 100 ms, so that more
-    /// callers share it. For example, a resource manager's commit of a branch may linger, because the initiator already knows
-    /// the outcome.
+    /// callers share it. A resource manager's `commit` should not wait for it, because the initiator waits for that call.
     pub fn durable_soon(&self, callback: impl FnOnce(Result<(), TableError>) + Send + 'static) {
         self.handle.queue.enqueue(Box::new(callback), false);
     }

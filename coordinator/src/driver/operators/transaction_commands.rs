@@ -3,7 +3,7 @@
 
 use thiserror::Error;
 use tokio::time::Instant;
-use unanimo_core::coordinator::{self, AbortVotingStep, Freshness};
+use unanimo_core::coordinator::{self, AbortVotingStep, AnswerWhen, Freshness};
 use unanimo_core::table::{Command, Witness};
 use unanimo_core::{Decision, Members, ParticipantId, TransactionId, TransactionInput};
 use unanimo_trace::Span;
@@ -103,6 +103,7 @@ impl Driver {
             deadline: Instant::now(),
             epoch: term,
             watermark: shared.participants.watermark(),
+            answer_when: AnswerWhen::Decided,
             span: Span::current(),
         };
         let decision = record.decision.clone();

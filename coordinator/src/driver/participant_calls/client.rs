@@ -169,7 +169,7 @@ impl Participants {
             ParticipantReply::Voted(PrepareVote {
                 holder: Some(holder), ..
             }) => self.affinities.insert(transaction, participant, holder.clone()),
-            ParticipantReply::Voted(_) => {}
+            ParticipantReply::Voted(_) | ParticipantReply::Applied => {}
             ParticipantReply::Committed { .. } | ParticipantReply::Aborted => {
                 self.affinities.remove(transaction, participant)
             }

@@ -10,7 +10,7 @@ use tonic::metadata::MetadataMap;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
 use tonic::{Extensions, Request, Response, Status};
-use unanimo_proto::exchange::{Listener, Participants, PendingCall, SendTiming, StreamClient};
+use unanimo_proto::exchange::{Listener, NoticeHandler, Participants, PendingCall, StreamClient};
 use unanimo_proto::identity::IdentityHeader;
 use unanimo_proto::misdirection::ConnectionAge;
 use unanimo_proto::transport::MAX_MESSAGE_BYTES;
@@ -146,6 +146,7 @@ impl ParticipantConnection {
     pub(super) async fn call(
         &self,
         request: impl Fn() -> ParticipantCall,
+        on_notice: Option<NoticeHandler<ParticipantAnswer>>,
     ) -> Result<ParticipantAnswer, Status> {
         let _open = self.begin_call();
         let unary = |call| async move {
@@ -155,7 +156,7 @@ impl ParticipantConnection {
                 .run_until_cancelled(self.call_unary(call, MetadataMap::new()));
             called.await.unwrap_or_else(|| Err(connection_is_dead()))
         };
-        self.stream.call(request, unary).await
+        self.stream.call_with_notice(request, on_notice, unary).await
     }
 
     /// Delivers a decision that an operator has applied.
@@ -180,9 +181,9 @@ impl ParticipantConnection {
         listener: Arc<dyn Listener<ParticipantAnswer>>,
         number: usize,
         call: ParticipantCall,
-        timing: SendTiming,
+        on_notice: Option<NoticeHandler<ParticipantAnswer>>,
     ) -> Option<PendingCall<Participants>> {
-        self.stream.call_for(listener, number, call, timing).ok()
+        self.stream.call_for(listener, number, call, on_notice).ok()
     }
 
     async fn call_unary(

@@ -1,6 +1,7 @@
 //! Messages to the members of a transaction: requests for their votes, and the decision.
 
 use tokio::time::Instant;
+use unanimo_core::coordinator::AnswerWhen;
 use unanimo_core::{Decision, Members, Operation, ParticipantId, Receipt, RequestHash, TransactionId};
 use unanimo_proto::{AbortMessage, CommitMessage, ParticipantMessage, PrepareMessage};
 use unanimo_trace::{Span, SpanKind};
@@ -41,11 +42,19 @@ pub(crate) struct Messages {
     pub(crate) epoch: u64,
     /// Transactions below this watermark are closed. A stale value is harmless, because later transactions send a newer one.
     pub(crate) watermark: Option<TransactionId>,
+    /// When the initiator gets its answer. If it waits for the members, they are asked for notices.
+    pub(crate) answer_when: AnswerWhen,
     /// The span of the transaction.
     pub(crate) span: Span,
 }
 
 impl Messages {
+    /// Whether the call asks the member to report that it has applied a Commit.
+    pub(super) fn wants_notice(&self, call: &MemberCall) -> bool {
+        let is_commit = matches!(call, MemberCall::Deliver { decision } if decision.is_commit());
+        is_commit && self.answer_when == AnswerWhen::Applied
+    }
+
     /// Begins the span of one attempt of a call. Returns a disabled span if the transaction is not traced, which avoids looking up the
     /// tracer provider at each attempt.
     pub(super) fn call_span(&self, participant: &ParticipantId, call: &MemberCall) -> Span {
@@ -94,6 +103,7 @@ impl Messages {
                 request_hash,
                 epoch,
                 watermark,
+                wants_notice: self.wants_notice(call),
             }),
             MemberCall::Deliver {
                 decision: Decision::Abort(_),
@@ -129,6 +139,7 @@ mod tests {
                 deadline: Instant::now(),
                 epoch: 1,
                 watermark: None,
+                answer_when: AnswerWhen::Applied,
                 span,
             };
             assert_eq!(messages.call_span(&participant, &call).is_traced(), is_traced);

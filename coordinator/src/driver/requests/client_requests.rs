@@ -3,7 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use unanimo_core::coordinator::{self, AbortStep, CommitRequest, CommitStep, Freshness, OutcomeStep};
+use unanimo_core::coordinator::{
+    self, AbortStep, AnswerWhen, CommitRequest, CommitStep, Freshness, OutcomeStep,
+};
 use unanimo_core::table::Proposal;
 use unanimo_core::{Decision, Members, PromiseReports, Receipts, Request, TransactionId, TransactionInput};
 
@@ -13,16 +15,23 @@ use crate::driver::transaction::{NewTransaction, StartResult};
 use crate::driver::transaction_usage::InFlightSlot;
 use crate::driver::{Driver, DriverError};
 
+/// The initiator's choices of how long a transaction and its answer may take.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Timing {
+    pub(crate) voting_timeout: Duration,
+    pub(crate) answer_when: AnswerWhen,
+}
+
 impl Driver {
     /// Runs a one-shot request, or joins the active transaction of the same request, and waits for the decision (R12).
     pub(crate) async fn submit(
         &self,
         transaction: TransactionId,
         request: &Request,
-        voting_timeout: Duration,
+        timing: Timing,
     ) -> Result<Decision, DriverError> {
         let request = CommitRequest::one_shot(transaction, request);
-        self.join_or_start(request, voting_timeout, None).await
+        self.join_or_start(request, timing, None).await
     }
 
     /// Commits an interactive transaction, whose members know their operations.
@@ -31,10 +40,10 @@ impl Driver {
         transaction: TransactionId,
         members: Members,
         receipts: &Receipts,
-        voting_timeout: Duration,
+        timing: Timing,
     ) -> Result<Decision, DriverError> {
         let request = CommitRequest::interactive(transaction, &members, receipts);
-        self.join_or_start(request, voting_timeout, None).await
+        self.join_or_start(request, timing, None).await
     }
 
     /// Aborts a transaction unless it is decided, and returns the recorded decision.
@@ -98,7 +107,7 @@ impl Driver {
     pub(in crate::driver) async fn join_or_start(
         &self,
         request: CommitRequest<'_>,
-        voting_timeout: Duration,
+        timing: Timing,
         slot: Option<InFlightSlot>,
     ) -> Result<Decision, DriverError> {
         let (transaction, asked) = (request.transaction, request.request_hash);
@@ -107,7 +116,8 @@ impl Driver {
             members: request.members().clone(),
             request_hash: asked,
             operation_bytes: request.operation_bytes(),
-            voting_timeout,
+            voting_timeout: timing.voting_timeout,
+            answer_when: timing.answer_when,
             slot,
         };
         let mut freshness = Freshness::Applied;

@@ -1,13 +1,11 @@
 //! Requests under idempotency keys (R12).
 
-use std::time::Duration;
-
 use unanimo_core::coordinator::{CommitRequest, Freshness, KeyStep, bind_key, resolve_key};
 use unanimo_core::table::{Binding, Command, CommandResult};
 use unanimo_core::{ClientId, Decision, IdempotencyKey, Request, TransactionId};
 
 use crate::driver::transaction_usage::InFlightSlot;
-use crate::driver::{Driver, DriverError};
+use crate::driver::{Driver, DriverError, Timing};
 
 impl Driver {
     /// Runs a one-shot request under an idempotency key of this client. The first request binds the key to its transaction, and later ones
@@ -17,14 +15,14 @@ impl Driver {
         key: (IdempotencyKey, Option<ClientId>),
         transaction: TransactionId,
         request: &Request,
-        voting_timeout: Duration,
+        timing: Timing,
     ) -> Result<(TransactionId, Decision), DriverError> {
         let (binding, slot) = self.bind(key, transaction, request).await?;
         if let Some(decision) = resolve_key(&*self.shared, &binding, transaction, request)? {
             return Ok((transaction, decision));
         }
         let bound = CommitRequest::one_shot(binding.transaction, request);
-        let decision = self.join_or_start(bound, voting_timeout, slot).await?;
+        let decision = self.join_or_start(bound, timing, slot).await?;
         Ok((binding.transaction, decision))
     }
 

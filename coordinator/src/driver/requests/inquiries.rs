@@ -1,7 +1,7 @@
 //! Inquiries about branches in doubt (R5, R6).
 
 use tokio::time::Instant;
-use unanimo_core::coordinator::{self, Freshness, InquiryStep};
+use unanimo_core::coordinator::{self, AnswerWhen, Freshness, InquiryStep};
 use unanimo_core::{Decision, ParticipantId, Transaction};
 use unanimo_proto::{Inquiry, InquiryAnswer};
 
@@ -81,6 +81,8 @@ impl Driver {
             request_hash,
             operation_bytes: 0,
             voting_timeout: self.shared.usage.limits().voting_timeout(0),
+            // The initiator may retry its request here.
+            answer_when: AnswerWhen::Applied,
             slot: None,
         };
         let begin = |deadline| Transaction::adopted(transaction, request_hash, members, deadline);

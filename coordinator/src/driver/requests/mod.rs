@@ -1,5 +1,8 @@
 //! Requests that start or end transactions: client requests, with or without an idempotency key, and participants' inquiries.
 
+mod applied;
 mod client_requests;
 mod idempotency_keys;
 mod inquiries;
+
+pub(crate) use client_requests::Timing;

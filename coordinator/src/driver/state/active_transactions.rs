@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::ops::Deref;
 use std::sync::Arc;
 
-use tokio::sync::SetOnce;
+use tokio::sync::{SetOnce, watch};
 use tokio::time::Instant;
-use unanimo_core::{Decision, RequestHash, TransactionId};
+use unanimo_core::{Decision, Members, RequestHash, TransactionId};
 
 use super::inbox::Inbox;
 use crate::driver::DriverError;
@@ -76,6 +76,8 @@ pub(crate) struct ActiveTransaction {
     pub(crate) request_hash: RequestHash,
     /// Set at the latest when the task is dropped.
     pub(crate) answer: SetOnce<TransactionResult>,
+    /// The members that have reported to this task that they have applied the commit.
+    pub(crate) applied: watch::Sender<Members>,
     pub(crate) started: Instant,
     pub(crate) inbox: Inbox,
 }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use unanimo_core::coordinator::AnswerWhen;
 use unanimo_core::{Members, RequestHash, TransactionId};
 
 use crate::driver::transaction_usage::InFlightSlot;
@@ -13,6 +14,7 @@ pub(crate) struct NewTransaction {
     pub(crate) request_hash: RequestHash,
     pub(crate) operation_bytes: usize,
     pub(crate) voting_timeout: Duration,
+    pub(crate) answer_when: AnswerWhen,
     /// None if the slot has yet to be reserved.
     pub(crate) slot: Option<InFlightSlot>,
 }

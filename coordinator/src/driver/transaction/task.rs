@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, OptionFuture};
-use tokio::sync::SetOnce;
-use tokio::task::yield_now;
+use tokio::sync::{SetOnce, watch};
 use tokio::time::{Instant, sleep_until};
+use unanimo_core::coordinator::AnswerWhen;
 use unanimo_core::table::{Command, Proposal};
 use unanimo_core::{
     AbortReason, Decision, ParticipantId, RequestHash, Timestamp, Transaction, TransactionEffect,
@@ -53,7 +53,7 @@ pub(super) struct TransactionTask {
     term: u64,
     deadline: Instant,
     active: Arc<ActiveTransaction>,
-    /// Held until there is an answer for the initiator.
+    /// Held until the outcome is known.
     slot: Option<InFlightSlot>,
     /// Released with the slot.
     overdue_votes: OverdueVotes,
@@ -78,7 +78,7 @@ impl TransactionTask {
             shared,
             transaction,
             term,
-            new.voting_timeout,
+            (new.voting_timeout, new.answer_when),
             new.request_hash,
             Some(slot),
         )
@@ -91,14 +91,16 @@ impl TransactionTask {
         term: u64,
         request_hash: RequestHash,
     ) -> (Box<Self>, Arc<ActiveTransaction>) {
-        Self::new(shared, transaction, term, Duration::ZERO, request_hash, None)
+        // The initiator may retry its request here.
+        let timing = (Duration::ZERO, AnswerWhen::Applied);
+        Self::new(shared, transaction, term, timing, request_hash, None)
     }
 
     fn new(
         shared: Arc<DriverState>,
         transaction: Transaction,
         term: u64,
-        voting_timeout: Duration,
+        (voting_timeout, answer_when): (Duration, AnswerWhen),
         request_hash: RequestHash,
         slot: Option<InFlightSlot>,
     ) -> (Box<Self>, Arc<ActiveTransaction>) {
@@ -107,6 +109,7 @@ impl TransactionTask {
         let active = Arc::new(ActiveTransaction {
             request_hash,
             answer: SetOnce::new_with(known),
+            applied: watch::Sender::default(),
             started,
             inbox: Inbox::default(),
         });
@@ -118,6 +121,7 @@ impl TransactionTask {
             deadline,
             epoch: term,
             watermark: None,
+            answer_when: answer_when.at(shared.level()),
             // The parent span is the call that begins the transaction. A transaction that a new leader resumes has a trace of its own.
             span: Span::current().child(
                 "transaction",
@@ -150,14 +154,15 @@ impl TransactionTask {
         if self.shared.leader.term().ok() != Some(self.term) {
             return;
         }
-        self.fan_out.begin(&effects);
+        self.fan_out.begin();
         self.effects = effects.into();
         let active = Arc::clone(&self.active);
         // These futures are created once instead of for each event, because they seldom complete.
         let mut voting_ends = pin!(sleep_until(self.deadline.min(active.started + VOTE_OVERDUE)));
         let mut requested = pin!(active.inbox.received());
         loop {
-            self.execute_effects().await;
+            self.execute_effects();
+            self.publish_applied();
             if self.is_over() {
                 return;
             }
@@ -317,15 +322,17 @@ impl TransactionTask {
         }
     }
 
-    async fn execute_effects(&mut self) {
+    fn execute_effects(&mut self) {
         while let Some(effect) = self.effects.pop_front() {
-            let is_answer = matches!(effect, TransactionEffect::Answer(_));
             self.execute(effect);
-            if is_answer && !self.effects.is_empty() {
-                // No caller waits for the deliveries, so the initiator's next transaction and other ready tasks go first. The runtime
-                // polls its connections before it resumes this task.
-                yield_now().await;
-            }
+        }
+    }
+
+    /// Wakes the answers that wait for the members.
+    fn publish_applied(&self) {
+        let applied = self.transaction.applied();
+        if *self.active.applied.borrow() != *applied {
+            self.active.applied.send_replace(applied.clone());
         }
     }
 

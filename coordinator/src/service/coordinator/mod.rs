@@ -6,16 +6,17 @@ mod inquiries;
 
 use std::ops::Deref;
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures::StreamExt as _;
 use tokio_util::sync::CancellationToken;
 use tonic::{Extensions, Request, Response, Status, Streaming};
 use unanimo_core::access;
+use unanimo_core::coordinator::AnswerWhen;
 use unanimo_core::table::Level;
 use unanimo_core::{Address, AddressError, ClusterId, Decision, IdempotencyKey, Members, TransactionId};
 use unanimo_proto::exchange::{Answers, Initiators, answer_initiators};
 use unanimo_proto::identity::check_pinned;
+use unanimo_proto::transport::Deadline;
 use unanimo_proto::v1::{self, coordinator_server::Coordinator};
 use unanimo_proto::{
     ErrorReason, MalformedMessage, Outcome, RegisterMessage, check_cluster, known_members, members_from_wire,
@@ -27,7 +28,7 @@ use super::origin::{origin, set_origin};
 use super::rate_limit::RateLimit;
 use super::{Forwarder, GrpcResult, LeaderClient};
 use crate::config::Config;
-use crate::driver::{Driver, DriverError};
+use crate::driver::{Driver, DriverError, Timing};
 use crate::ids::IdSource;
 use crate::metrics::Call;
 use counting::{count_answers, counted, is_forwarded};
@@ -93,7 +94,7 @@ impl CoordinatorService {
         transaction: TransactionId,
         key: Option<IdempotencyKey>,
         branches: Vec<v1::Branch>,
-        timeout: Duration,
+        timing: Timing,
         caller: &Extensions,
     ) -> Result<(TransactionId, Decision), Status> {
         // Parsed with the highest limits that any configuration allows, because this node's limits apply only to new requests, not to
@@ -104,13 +105,36 @@ impl CoordinatorService {
                 .share_members(known_members);
         check_participants(access::Call::Submit, caller, request.members())?;
         let Some(key) = key else {
-            let decision = self.driver.submit(transaction, &request, timeout).await?;
+            let decision = self.driver.submit(transaction, &request, timing).await?;
             return Ok((transaction, decision));
         };
         // Boxed, so that the futures of submits without a key stay small.
         let key = (key, client(caller).cloned());
-        let submission = self.driver.submit_with_key(key, transaction, &request, timeout);
+        let submission = self.driver.submit_with_key(key, transaction, &request, timing);
         Ok(Box::pin(submission).await?)
+    }
+
+    fn timing(&self, voting_timeout_ms: u32, answer_when: v1::AnswerWhen) -> Timing {
+        Timing {
+            voting_timeout: self.driver.limits().voting_timeout(voting_timeout_ms),
+            answer_when: answer_when.into(),
+        }
+    }
+
+    /// The outcome for a reply. That of a commit waits for the members, unless the caller wants the early answer.
+    async fn outcome(
+        &self,
+        (transaction, decision): (TransactionId, Decision),
+        when: AnswerWhen,
+        caller: &Extensions,
+    ) -> v1::Outcome {
+        let remaining = caller.get::<Deadline>().map(|deadline| deadline.remaining());
+        if decision.is_commit()
+            && let Some(unapplied) = self.driver.until_applied(transaction, when, remaining).await
+        {
+            return v1::Outcome::applied_except(&unapplied);
+        }
+        Outcome(decision).into()
     }
 }
 
@@ -119,10 +143,6 @@ fn parse_key(key: &str) -> Result<Option<IdempotencyKey>, MalformedMessage> {
         "" => Ok(None),
         key => Ok(Some(IdempotencyKey::new(key)?)),
     }
-}
-
-fn outcome_to_wire(decision: Decision) -> Option<v1::Outcome> {
-    Some(v1::Outcome::from(Outcome(decision)))
 }
 
 #[tonic::async_trait]
@@ -141,16 +161,19 @@ impl Coordinator for CoordinatorService {
             }
             check_pinned(self.driver.settings(), &message.identity)?;
             let (_, caller, message) = request.into_parts();
-            let timeout = self.driver.limits().voting_timeout(message.voting_timeout_ms);
+            let timing = self.timing(message.voting_timeout_ms, message.answer_when());
             let (transaction, decision) = self
-                .decide(transaction, key, message.branches, timeout, &caller)
+                .decide(transaction, key, message.branches, timing, &caller)
                 .await?;
+            let outcome = self
+                .outcome((transaction, decision), timing.answer_when, &caller)
+                .await;
             Ok(Response::new(v1::SubmitReply {
                 cluster: self.cluster.as_str().into(),
                 identity: self.identity_to_pin(),
                 transaction: transaction.into(),
-                outcome: outcome_to_wire(decision),
-                voting_timeout_ms: whole_milliseconds(timeout),
+                outcome: Some(outcome),
+                voting_timeout_ms: whole_milliseconds(timing.voting_timeout),
             }))
         })
         .await
@@ -190,17 +213,20 @@ impl Coordinator for CoordinatorService {
                 let commit = async |mut leader: LeaderClient, request| leader.commit(request).await;
                 return self.forwarder.forward(request, commit).await;
             }
-            let timeout = self.driver.limits().voting_timeout(message.voting_timeout_ms);
+            let timing = self.timing(message.voting_timeout_ms, message.answer_when());
             let decision = self
                 .driver
-                .commit(transaction, members, &receipts, timeout)
+                .commit(transaction, members, &receipts, timing)
                 .await?;
+            let outcome = self
+                .outcome((transaction, decision), timing.answer_when, request.extensions())
+                .await;
             Ok(Response::new(v1::CommitTransactionReply {
                 cluster: self.cluster.as_str().into(),
                 identity: self.identity_to_pin(),
                 transaction: transaction.into(),
-                outcome: outcome_to_wire(decision),
-                voting_timeout_ms: whole_milliseconds(timeout),
+                outcome: Some(outcome),
+                voting_timeout_ms: whole_milliseconds(timing.voting_timeout),
             }))
         })
         .await
@@ -224,11 +250,14 @@ impl Coordinator for CoordinatorService {
                 return self.forwarder.forward(request, abort).await;
             }
             let decision = self.driver.abort(transaction, members).await?;
+            let outcome = self
+                .outcome((transaction, decision), AnswerWhen::Applied, request.extensions())
+                .await;
             Ok(Response::new(v1::AbortTransactionReply {
                 cluster: self.cluster.as_str().into(),
                 identity: self.identity_to_pin(),
                 transaction: transaction.into(),
-                outcome: outcome_to_wire(decision),
+                outcome: Some(outcome),
             }))
         })
         .await
@@ -241,7 +270,11 @@ impl Coordinator for CoordinatorService {
             check_cluster(&self.cluster, &message.cluster)?;
             let transaction = transaction_from_wire(&message.transaction)?;
             let known = match self.driver.outcome(transaction).await {
-                Ok(Some(decision)) => Known::Outcome(v1::Outcome::from(Outcome(decision))),
+                Ok(Some(decision)) => {
+                    let outcome =
+                        self.outcome((transaction, decision), AnswerWhen::Applied, request.extensions());
+                    Known::Outcome(outcome.await)
+                }
                 Ok(None) => Known::Undecided(v1::Undecided {}),
                 // Only the leader may reply "undecided", after a read barrier.
                 Err(DriverError::NotLeader) => {

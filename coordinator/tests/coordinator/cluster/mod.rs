@@ -544,6 +544,7 @@ pub(crate) fn submit_request(
         branches: branches.iter().map(branch).collect(),
         // The longest allowed timeout, so that no vote misses the deadline because of a stall.
         voting_timeout_ms: 60_000,
+        ..Default::default()
     }
 }
 

@@ -8,11 +8,16 @@ use tonic::metadata::MetadataMap;
 use tonic::transport::Server;
 use tonic::{Request, Response, Status, Streaming};
 use unanimo_core::{ParticipantId, TransactionId, Vote};
-use unanimo_proto::exchange::{Answers, Participants, answer_participant};
+use unanimo_proto::exchange::{
+    Answers, MAX_PENDING, Participants, Responder, answer_later, answer_participant,
+};
 use unanimo_proto::transport::{Acceptor, Credentials, Peer};
 use unanimo_proto::v1::participant_server::{Participant, ParticipantServer};
 use unanimo_proto::v1::{self, prepare_reply};
-use unanimo_proto::{ErrorReason, is_settled_by_operator, refusal};
+use unanimo_proto::{
+    ErrorReason, ParticipantAnswer, ParticipantCall, ParticipantMessage, ParticipantReply,
+    is_settled_by_operator, refusal,
+};
 
 use super::{TIMEOUT, TestCluster, eventually, free_port, listen, registration};
 
@@ -63,6 +68,8 @@ pub(crate) struct Behaviour {
     pub(crate) promise: prepare_reply::Promise,
     /// If false, the participant rejects decisions as unavailable.
     pub(crate) acknowledges: bool,
+    /// On streams that open from now on, reports each Commit as applied, and never acknowledges it.
+    pub(crate) never_syncs: bool,
     /// Refuses decisions until an operator settles the branch.
     pub(crate) sets_aside: bool,
     /// The number of further decisions that it refuses as violations.
@@ -136,6 +143,7 @@ impl TestParticipant {
             // Like a participant of an earlier version.
             promise: prepare_reply::Promise::Unspecified,
             acknowledges: true,
+            never_syncs: false,
             sets_aside: false,
             violations: 0,
             acknowledges_at: None,
@@ -230,6 +238,30 @@ impl TestParticipant {
     /// The participant name to put in a reply: the requested one, unless `reply_name` is set.
     fn sender(&self, requested: String) -> String {
         self.behaviour.borrow().reply_name.clone().unwrap_or(requested)
+    }
+
+    /// Answers a call of a stream as a participant that [never syncs](Behaviour::never_syncs).
+    async fn answer_without_sync(self, call: ParticipantCall, responder: Responder<Participants>) {
+        match call.message {
+            ParticipantMessage::Prepare(message) => {
+                let reply = self.prepare(Request::new(message.to_wire(&call.cluster))).await;
+                responder.send(reply.map(|reply| {
+                    ParticipantAnswer::of_vote(reply.into_inner(), message.transaction).unwrap()
+                }));
+            }
+            ParticipantMessage::Commit(message) => {
+                self.record(ReceivedMessage::commit(message.transaction));
+                if message.wants_notice {
+                    responder.notify(ParticipantAnswer {
+                        cluster: call.cluster,
+                        participant: message.participant,
+                        reply: ParticipantReply::Applied,
+                    });
+                }
+                std::future::pending().await
+            }
+            ParticipantMessage::Abort(message) => panic!("unexpected {message:?}"),
+        }
     }
 
     async fn acknowledge(&self, metadata: &MetadataMap) -> Result<(), Status> {
@@ -376,6 +408,21 @@ impl Participant for TestParticipant {
     ) -> Result<Response<Self::ExchangeStream>, Status> {
         if !self.behaviour.borrow().has_streams {
             return Err(Status::unimplemented("no streams"));
+        }
+        if self.behaviour.borrow().never_syncs {
+            let this = self.clone();
+            let begin = move |call: Result<_, _>, responder| {
+                drop(tokio::spawn(
+                    this.clone().answer_without_sync(call.unwrap(), responder),
+                ))
+            };
+            let answers = answer_later::<Participants, _>(
+                request.into_inner(),
+                std::future::pending(),
+                MAX_PENDING,
+                begin,
+            );
+            return Ok(Response::new(answers));
         }
         Ok(answer_participant(self, request, std::future::pending()))
     }

@@ -1,10 +1,8 @@
 //! The bank's implementation of the participant library's resource manager.
 
 use bytes::Bytes;
-use tokio::sync::oneshot;
 use unanimo_core::TransactionId;
 use unanimo_participant::{Durable, LockHolder, Preparation, ResourceError, ResourceManager};
-use unanimo_table::TableError;
 
 use super::bank_request::{BankRequest, Redo};
 use crate::{Bank, BankError};
@@ -33,19 +31,21 @@ impl ResourceManager for Bank {
                 None
             }
         };
-        let (sender, durable) = oneshot::channel();
-        let bank = self.clone();
-        // The callback, not this future, marks the operation as durable, because the future may be dropped before it completes. The
-        // checkpoint may safely linger: the participant's journal has the redo, and the initiator has its outcome.
-        self.checkpointer.durable_soon(move |result| {
-            if let (Some(operation), Ok(())) = (newly_applied, &result) {
-                bank.settle(operation);
-            }
-            let _ = sender.send(result);
-        });
-        let durable = durable.await.unwrap_or(Err(TableError::Closed));
-        durable.map_err(BankError::from)?;
-        Ok(Durable::Already)
+        if let Some(operation) = newly_applied {
+            let bank = self.clone();
+            self.checkpointer.durable_soon(move |result| {
+                // `sync` reports a failure.
+                if result.is_ok() {
+                    bank.settle(operation);
+                }
+            });
+        }
+        // The initiator waits for this call, but not for the checkpoint: after a crash the participant's journal has the redo.
+        Ok(Durable::AfterSync)
+    }
+
+    async fn sync(&self) -> Result<(), ResourceError> {
+        Ok(self.checkpointer.wait_durable().await.map_err(BankError::from)?)
     }
 
     async fn abort(&self, transaction: TransactionId, _redo: Option<Bytes>) -> Result<(), ResourceError> {

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use unanimo_core::Timestamp;
 use unanimo_participant::{LockHolder, Preparation, ResourceError, ResourceManager};
 
-use crate::world::{World, cents, credit, debit, id, tx};
+use crate::world::{World, cents, commit_and_sync, credit, debit, id, tx};
 
 type PrepareFuture = Pin<Box<dyn Future<Output = Result<Preparation, ResourceError>>>>;
 
@@ -55,7 +55,7 @@ fn an_audit_of_an_idle_bank_does_not_wait() {
     let commit = world.bank.clone();
     let mut committing = Box::pin(async move {
         let redo = Redo::Audited { total: 123 }.encode();
-        commit.commit(tx(1), redo).await
+        commit_and_sync(&commit, tx(1), redo).await
     });
     assert!(
         committing.as_mut().now_or_never().is_none(),
@@ -248,7 +248,7 @@ async fn the_lock_is_restored_after_a_restart_and_held_until_the_decision() {
     let mut transfer = start(&world.bank, 2, BankRequest::Move(debit(0, 1)));
     assert_eq!(poll_once(&mut transfer), None);
     let bank = world.bank.clone();
-    let mut committing = Box::pin(async move { bank.commit(tx(1), redo).await });
+    let mut committing = Box::pin(async move { commit_and_sync(&bank, tx(1), redo).await });
     assert!(committing.as_mut().now_or_never().is_none());
     assert!(
         poll_once(&mut transfer).is_some(),

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use tokio::time::Instant;
-use unanimo_core::participant::{WithheldVote, vote_witness};
+use unanimo_core::participant::{CommitCall, WithheldVote, vote_witness};
 use unanimo_core::table::Witness;
 use unanimo_core::{
     BranchEffect, BranchEffects, BranchInput, JoinAnswer, Operation, ParticipantId, PrepareRequest, Record,
@@ -11,6 +11,7 @@ use unanimo_core::{
 };
 use unanimo_proto::PrepareVote;
 
+use super::Branches;
 use crate::branch::dependencies::Dependencies;
 use crate::branch::entry::{Acknowledgement, Entry, Requester, ResourceCall};
 use crate::branch::in_doubt::BranchesInDoubt;
@@ -42,6 +43,7 @@ impl EffectRunner {
     /// Executes the effects of one input in order. After an error the remaining effects must not happen (R10).
     pub(super) fn execute(
         &self,
+        branches: &Arc<Branches>,
         entry: &mut Entry,
         effects: BranchEffects,
         mut requester: Requester,
@@ -80,7 +82,7 @@ impl EffectRunner {
                     self.count_join(&answer);
                     requester = requester.answer_join(answer);
                 }
-                BranchEffect::Commit { redo } => entry.next_call = Some(self.commit_call(tx, redo)),
+                BranchEffect::Commit { redo } => entry.next_call = Some(self.commit_call(branches, tx, redo)),
                 BranchEffect::Abort { redo } => entry.next_call = Some(self.abort_call(entry, redo)),
                 BranchEffect::Record(_) | BranchEffect::RecordUnforced(_) => {}
                 BranchEffect::Vote(vote) => requester = self.answer_votes(entry, vote, requester),
@@ -110,6 +112,7 @@ impl EffectRunner {
             }
         }
         entry.add_waiter(requester);
+        entry.send_notices();
         if entry.branch.is_finished() {
             entry.call = None;
         }
@@ -162,13 +165,20 @@ impl EffectRunner {
     }
 
     /// The call that commits a branch. If the commit needs a `sync`, the branch gets its next input from the syncer.
-    pub(super) fn commit_call(&self, transaction: TransactionId, redo: Bytes) -> ResourceCall {
+    pub(super) fn commit_call(
+        &self,
+        branches: &Arc<Branches>,
+        transaction: TransactionId,
+        redo: Bytes,
+    ) -> ResourceCall {
+        let branches = Arc::clone(branches);
         let (journal, pending_sync) = (Arc::clone(&self.journal), Arc::clone(&self.pending_sync));
         Box::pin(async move {
             let generation = journal.start().generation;
             match journal.commit(transaction, redo).await? {
                 Durable::Already => Some(BranchInput::Applied),
                 Durable::AfterSync => {
+                    branches.note_commit_call(transaction, CommitCall::Returned);
                     pending_sync.add(PendingCommit {
                         transaction,
                         generation,

@@ -24,6 +24,9 @@ mod lockout;
 mod log;
 mod logged_faults;
 mod processes;
+#[path = "../../../postgres/tests/postgres/reader.rs"]
+mod reader;
+mod reads_after_commit;
 mod reservations;
 mod reserving_processes;
 mod settings;

@@ -78,6 +78,6 @@ async fn two_services_sell_out_without_overselling() {
     let left = "select (select count(*) from orders) = 20 and (select number from stock) = 0
                 and (select count(*) from pg_prepared_xacts where gid like 'unanimo/shop/orders/%' or gid like 'unanimo/shop/stock/%') = 0
                 and not exists (select from unanimo_marks)";
-    // Waits, because the client learns the outcome before the services have committed, and marks are deleted later.
+    // Waits, because marks are deleted later.
     world.wait_until(left).await;
 }

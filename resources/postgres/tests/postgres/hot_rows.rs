@@ -66,7 +66,7 @@ async fn sell_out(
         "select (select count(*) from orders) = {} and (select sum(number) from stock) = 0",
         ITEMS * IN_STOCK
     );
-    // Waits, because the client learns the outcome before the services have committed.
+    // Waits, because an answer does not outlast a stall of a service.
     world.wait_until(&written).await;
 }
 

@@ -55,6 +55,8 @@ mod pipelined_statements;
 mod pooled_processes;
 mod processes;
 mod promises;
+mod reader;
+mod reads_after_commit;
 mod records;
 mod reserving_processes;
 mod settings;

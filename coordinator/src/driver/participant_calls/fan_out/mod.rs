@@ -14,8 +14,8 @@ use std::sync::Arc;
 use futures::StreamExt as _;
 use futures::future::{BoxFuture, OptionFuture};
 use futures::stream::FuturesUnordered;
-use unanimo_core::{ParticipantId, TransactionEffect, TransactionInput};
-use unanimo_proto::exchange::{self, PendingCall, SendTiming};
+use unanimo_core::{ParticipantId, TransactionInput};
+use unanimo_proto::exchange::{self, PendingCall};
 use unanimo_trace::Span;
 
 use self::attempt::{AddressedCall, Attempt, FailedAttempt};
@@ -31,8 +31,6 @@ use crate::driver::participant_calls::messages::{MemberCall, Messages};
 pub(crate) struct FanOut {
     participants: Arc<Participants>,
     messages: Messages,
-    /// When the first attempt of a delivery is sent.
-    delivery_timing: SendTiming,
     replies: Arc<ReplySet>,
     /// The first attempts, indexed by the call numbers that `replies` assigns.
     pending: Vec<PendingCall<exchange::Participants>>,
@@ -47,7 +45,7 @@ pub(crate) struct FanOut {
 
 /// The result of a call.
 pub(crate) enum CallOutcome {
-    /// The reply of the member.
+    /// The reply of the member, or its notice that it has applied a Commit.
     Replied(TransactionInput),
     /// The member has not voted, because calls to it fail; they are retried.
     VoteDelayed(ParticipantId),
@@ -59,7 +57,6 @@ impl FanOut {
         Self {
             participants: Arc::clone(participants),
             messages,
-            delivery_timing: SendTiming::Urgent,
             replies: ReplySet::new(participants, members),
             pending: Vec::with_capacity(members),
             retries: None,
@@ -68,19 +65,18 @@ impl FanOut {
         }
     }
 
-    /// To be called before the first call, with the first effects of the transaction.
-    pub(crate) fn begin(&mut self, effects: &[TransactionEffect]) {
+    /// To be called before the first call.
+    pub(crate) fn begin(&mut self) {
         self.messages.watermark = self.participants.watermark();
-        self.delivery_timing = delivery_timing(effects);
     }
 
     /// Calls one member until it replies. A delivery to an unreachable participant may be left to the sweep.
     pub(crate) fn call(&mut self, participant: ParticipantId, call: MemberCall) {
         let to = AddressedCall { participant, call };
-        let (permit, timing) = match to.call {
-            MemberCall::Prepare { .. } => (None, SendTiming::Urgent),
+        let permit = match to.call {
+            MemberCall::Prepare { .. } => None,
             MemberCall::Deliver { .. } => match self.participants.windows.of(&to.participant).try_acquire() {
-                Some(permit) => (Some(permit), self.delivery_timing),
+                Some(permit) => Some(permit),
                 None => return self.retry(to, None),
             },
         };
@@ -90,9 +86,10 @@ impl FanOut {
         };
         let message = attempt.message(&self.participants, &self.messages, &to);
         let (connection, listener) = (Arc::clone(attempt.connection()), Arc::clone(&self.replies));
+        let on_notice = self.replies.notice_handler(&self.messages, &to);
         // Adds the call to the reply set before sending it, because the reply may come before `send` returns.
         let number = self.replies.add(SentCall::new(to, attempt));
-        match connection.send(listener, number, message, timing) {
+        match connection.send(listener, number, message, on_notice) {
             Some(pending) => self.pending.push(pending),
             None => {
                 if let Some(to) = self.replies.pop_unsent() {
@@ -108,6 +105,7 @@ impl FanOut {
             participants: Arc::clone(&self.participants),
             messages: self.messages.clone(),
             to,
+            notices: Arc::clone(&self.replies),
             failures: self.failures.get_or_insert_default().clone(),
         });
         self.retries
@@ -178,50 +176,5 @@ impl FanOut {
 impl Drop for FanOut {
     fn drop(&mut self) {
         self.replies.close(&self.pending);
-    }
-}
-
-/// Deliveries of a one-shot transaction linger, to be batched with the next Prepare. Other deliveries are sent immediately, because an
-/// application's direct call to the participant, which no coordinator sees, may be waiting for the transaction's locks.
-fn delivery_timing(first: &[TransactionEffect]) -> SendTiming {
-    let has_operation = |effect: &TransactionEffect| {
-        matches!(
-            effect,
-            TransactionEffect::Prepare {
-                operation: Some(_),
-                ..
-            }
-        )
-    };
-    if first.iter().any(has_operation) {
-        SendTiming::Linger
-    } else {
-        SendTiming::Urgent
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use unanimo_core::{Decision, Operation};
-
-    use super::*;
-
-    #[test]
-    fn only_deliveries_of_one_shot_transactions_linger() {
-        let prepare = |operation| TransactionEffect::Prepare {
-            participant: "stock".parse().unwrap(),
-            operation,
-            receipt: None,
-        };
-        let deliver = TransactionEffect::Deliver {
-            participant: "stock".parse().unwrap(),
-            decision: Decision::Commit,
-        };
-        assert_eq!(
-            delivery_timing(&[prepare(Some(Operation::new("x")))]),
-            SendTiming::Linger
-        );
-        assert_eq!(delivery_timing(&[prepare(None)]), SendTiming::Urgent);
-        assert_eq!(delivery_timing(&[deliver]), SendTiming::Urgent);
     }
 }

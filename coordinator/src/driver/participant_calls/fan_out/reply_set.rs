@@ -1,5 +1,5 @@
 //! Replies to the first attempts of parallel calls. The stream delivers them here directly, which is cheaper than a future for each call
-//! (decision 17).
+//! (decision 17). The notices of all attempts arrive here, too.
 
 use std::future::poll_fn;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -9,12 +9,12 @@ use tokio::time::Instant;
 use tonic::{Code, Status};
 use unanimo_core::TransactionInput;
 use unanimo_proto::ParticipantAnswer;
-use unanimo_proto::exchange::{self, Listener, PendingCall};
+use unanimo_proto::exchange::{self, Listener, NoticeHandler, PendingCall};
 
 use super::attempt::{AddressedCall, Attempt, FailedAttempt};
 use crate::driver::participant_calls::client::Participants;
 use crate::driver::participant_calls::liveness::OpenCall;
-use crate::driver::participant_calls::messages::MemberCall;
+use crate::driver::participant_calls::messages::{MemberCall, Messages};
 
 /// A sent call that awaits its reply.
 pub(super) struct SentCall {
@@ -165,12 +165,35 @@ impl ReplySet {
         }
     }
 
+    /// The handler for the notice of this call, if the call asks for one.
+    pub(super) fn notice_handler(
+        self: &Arc<Self>,
+        messages: &Messages,
+        to: &AddressedCall,
+    ) -> Option<NoticeHandler<ParticipantAnswer>> {
+        if !messages.wants_notice(&to.call) {
+            return None;
+        }
+        let (set, participant) = (Arc::clone(self), to.participant.clone());
+        Some(Box::new(move |notice: ParticipantAnswer| {
+            // A wrong sender is reported when its reply arrives.
+            let is_ours = |participants: Arc<Participants>| participants.cluster == notice.cluster;
+            if notice.participant == participant && set.participants.upgrade().is_some_and(is_ours) {
+                Self::push(set.lock(), Ok(TransactionInput::Applied { participant }));
+            }
+        }))
+    }
+
     fn put(&self, reply: CallResult) {
         let mut state = self.lock();
+        state.answered += 1;
+        Self::push(state, reply);
+    }
+
+    fn push(mut state: MutexGuard<'_, ReplySetState>, reply: CallResult) {
         if state.closed {
             return;
         }
-        state.answered += 1;
         state.replies.push(reply);
         let waker = state.waker.take();
         drop(state);

@@ -10,6 +10,7 @@ use unanimo_proto::{ErrorReason, describe, reason_of, retry_after};
 
 use super::attempt::{AddressedCall, Attempt, FailedAttempt};
 use super::failed_calls::TransactionFailures;
+use super::reply_set::ReplySet;
 use crate::driver::participant_calls::backoff::call_backoff;
 use crate::driver::participant_calls::client::Participants;
 use crate::driver::participant_calls::delivery_window::Permit;
@@ -22,6 +23,8 @@ pub(super) struct Retry {
     pub(super) participants: Arc<Participants>,
     pub(super) messages: Messages,
     pub(super) to: AddressedCall,
+    /// Receives the notice of a delivery.
+    pub(super) notices: Arc<ReplySet>,
     pub(super) failures: TransactionFailures,
 }
 
@@ -104,7 +107,8 @@ impl Retry {
         }
         let attempt = Attempt::begin(participants, messages, to, permit)?;
         let message = || attempt.message(participants, messages, to);
-        let answer = attempt.connection().call(message).await;
+        let on_notice = self.notices.notice_handler(messages, to);
+        let answer = attempt.connection().call(message, on_notice).await;
         attempt.finish(participants, to, answer)
     }
 

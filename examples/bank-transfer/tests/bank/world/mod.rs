@@ -46,7 +46,7 @@ pub(crate) fn transfer(from: usize, to: usize, amount: u64) -> Operation {
     }
 }
 
-pub(crate) type CommitFuture = Pin<Box<dyn Future<Output = Result<Durable, ResourceError>>>>;
+pub(crate) type CommitFuture = Pin<Box<dyn Future<Output = Result<(), ResourceError>>>>;
 
 /// A bank on a crashable table, with explicit checkpoints.
 pub(crate) struct World {
@@ -114,11 +114,11 @@ impl World {
         }
     }
 
-    /// Starts a commit, which completes at the next checkpoint.
+    /// Starts a commit and its sync, which completes at the next checkpoint.
     pub(crate) fn start_commit(&self, number: usize, operation: Operation) -> CommitFuture {
         let bank = self.bank.clone();
         let mut committing: CommitFuture =
-            Box::pin(async move { bank.commit(tx(number), operation.encode()).await });
+            Box::pin(async move { commit_and_sync(&bank, tx(number), operation.encode()).await });
         let first_poll = committing.as_mut().now_or_never();
         assert!(
             first_poll.is_none(),
@@ -162,4 +162,14 @@ impl World {
             .map(|(transaction, _)| transaction)
             .collect()
     }
+}
+
+/// Commits and syncs, as the participant does before it acknowledges.
+pub(crate) async fn commit_and_sync(
+    bank: &Bank,
+    transaction: TransactionId,
+    redo: Bytes,
+) -> Result<(), ResourceError> {
+    assert_eq!(bank.commit(transaction, redo).await?, Durable::AfterSync);
+    bank.sync().await
 }
