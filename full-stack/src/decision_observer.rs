@@ -2,10 +2,10 @@
 //! decision. A reported outcome has to be on the disks of a quorum, and a Commit requires a durable Prepared record at every member that
 //! writes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use unanimo_core::{Decision, TransactionId};
+use unanimo_core::{Decision, Members, TransactionId};
 use unanimo_proto::storage::decode_decision_record;
 use unanimo_table::{Batch, Entry, Table, TableError};
 
@@ -23,6 +23,8 @@ pub(crate) struct DecisionObserver {
     decisions: Arc<Mutex<BTreeMap<TransactionId, Decision>>>,
     /// The members that have to prepare, by transaction.
     writers: Arc<Mutex<BTreeMap<TransactionId, Vec<String>>>>,
+    /// The commits whose effects have been visible, with the participant.
+    visible: Arc<Mutex<BTreeSet<(TransactionId, String)>>>,
     /// The coordinators' Raft logs, and the participants' journals by name.
     logs: Arc<[WatchedDisk]>,
     journals: Arc<BTreeMap<String, WatchedDisk>>,
@@ -38,6 +40,7 @@ impl DecisionObserver {
             notes,
             decisions: Arc::default(),
             writers: Arc::default(),
+            visible: Arc::default(),
             logs: logs.into_iter().collect(),
             journals: Arc::new(journals),
         }
@@ -76,6 +79,24 @@ impl DecisionObserver {
                 "{host} received the outcome of {transaction}, which is on the disks of {durable} of {nodes} nodes"
             );
             self.notes.record_violation("received_before_durable", what);
+        }
+    }
+
+    /// Records that readers at a participant see the effects of a commit.
+    pub(crate) fn note_visible(&self, participant: &str, transaction: TransactionId) {
+        lock(&self.visible).insert((transaction, participant.to_owned()));
+    }
+
+    /// Called when an initiator hears of a commit. Checks that it has been visible at each writing member that the answer does not name.
+    pub(crate) fn check_visible(&self, transaction: TransactionId, unapplied: &Members) {
+        let writers = lock(&self.writers).get(&transaction).cloned().unwrap_or_default();
+        for name in writers {
+            if unapplied.iter().any(|member| member.as_str() == name) {
+                self.notes.count("answered_with_an_unapplied_member");
+            } else if !lock(&self.visible).contains(&(transaction, name.clone())) {
+                let what = format!("{transaction} is reported as applied at {name}, where a read misses it");
+                self.notes.record_violation("answered_before_applied", what);
+            }
         }
     }
 

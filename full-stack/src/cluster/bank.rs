@@ -292,6 +292,7 @@ impl ResourceManager for Bank {
         if must_apply(is_applied) {
             self.apply(transaction, &changes)?;
             self.lock().unsynced.insert(transaction, changes);
+            self.decided.note_visible(&self.name, transaction);
             self.trace(transaction, "is applied");
         }
         if self.syncs_commits {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use unanimo_client::{Client, ClientOptions, SubmitError};
+use unanimo_client::{AnswerWhen, Client, ClientOptions, SubmitError};
 use unanimo_core::{Decision, Operation, ParticipantId, TransactionId};
 use unanimo_proto::ErrorReason;
 use unanimo_proto::transport::Clock;
@@ -56,6 +56,9 @@ impl Initiator {
         let addresses = hosts.iter().map(|host| address(host));
         let mut options = ClientOptions::new(CLUSTER.parse()?, addresses);
         options.voting_timeout = Some(self.plan.voting);
+        if rng.with_probability(30) {
+            options.answer_when = AnswerWhen::Decided;
+        }
         let client = Client::new(options, &SimulatedConnector)?;
         let mut open = BTreeMap::new();
         while self.notes.now() < self.plan.fault_phase {
@@ -169,7 +172,7 @@ impl Initiator {
         timeout: Duration,
     ) -> Answer {
         let invoked = self.ledger.submit(&self.name, transaction, branches);
-        let answer = call(client, transaction, branches, timeout).await;
+        let answer = call(client, &self.ledger, transaction, branches, timeout).await;
         self.ledger
             .complete(&self.name, transaction, &invoked, answer.clone());
         answer
@@ -192,7 +195,7 @@ impl Initiator {
     /// Submits a different request under the id of a committed transaction. The request must have no effect (R12).
     async fn submit_conflicting(&self, client: &Client, transaction: TransactionId, rng: &mut SeededRng) {
         let (_, other) = self.generate_transaction(rng);
-        let answer = call(client, transaction, &other, Duration::from_secs(3)).await;
+        let answer = call(client, &self.ledger, transaction, &other, Duration::from_secs(3)).await;
         self.notes.trace(
             &self.name,
             format!("{transaction} resubmitted with a different request: {answer:?}"),
@@ -259,13 +262,22 @@ impl Initiator {
     }
 }
 
-async fn call(client: &Client, transaction: TransactionId, branches: &Branches, timeout: Duration) -> Answer {
+async fn call(
+    client: &Client,
+    ledger: &Ledger,
+    transaction: TransactionId,
+    branches: &Branches,
+    timeout: Duration,
+) -> Answer {
     let branches = branches
         .iter()
         .map(|(participant, changes)| (participant.clone(), Operation::new(changes.encode())))
         .collect();
-    match client.submit(transaction, branches, timeout).await {
-        Ok(decision) => answer_of(decision),
+    match client.submit_for_answer(transaction, branches, timeout).await {
+        Ok(answer) => {
+            ledger.check_visible(&answer);
+            answer_of(answer.decision)
+        }
         Err(SubmitError::Refused { reason, .. }) => Answer::Refused(reason_name(reason)),
         Err(error) => Answer::Unknown(error.to_string()),
     }

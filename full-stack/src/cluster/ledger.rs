@@ -68,6 +68,13 @@ impl Ledger {
         self.history.invoke(self.notes.now(), transaction, branches)
     }
 
+    /// Checks where the answer to a commit says that it can be read.
+    pub(crate) fn check_visible(&self, answer: &unanimo_client::Answer) {
+        if answer.decision.is_commit() {
+            self.decided.check_visible(answer.transaction, &answer.unapplied);
+        }
+    }
+
     /// Records the answer to a call.
     pub(crate) fn complete(
         &self,

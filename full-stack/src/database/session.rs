@@ -210,6 +210,7 @@ impl ResourceManager for Session {
             if let Some(promise) = self.end_promise(server, transaction, true) {
                 server.marks.insert(transaction, promise.request);
                 server.unsynced.push((transaction, promise));
+                self.decided.note_visible(&server.name, transaction);
                 self.trace(server, transaction, "is applied");
             }
             match server.marks.contains_key(&transaction) {
