@@ -72,7 +72,7 @@ async fn read_from(world: &World, shop: &Shop, members: &[&str]) {
     let commit = async |number: usize| {
         let branch = |name: &&str| {
             (
-                ParticipantId::new(*name).unwrap(),
+                ParticipantId::new(name).unwrap(),
                 Operation::new(number.to_string()),
             )
         };
