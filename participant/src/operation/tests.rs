@@ -136,3 +136,10 @@ fn a_malformed_operation_is_refused_for_good() {
         assert!(refusal_reason(&error).starts_with("malformed operation: "));
     }
 }
+
+#[test]
+fn a_float_is_the_number_that_was_sent() {
+    let sent: Vec<f64> = (1..100).map(|number| f64::from(number).sqrt() / 7.0).collect();
+    let parsed: Vec<f64> = parse_operation(&serde_json::to_vec(&sent).unwrap()).unwrap();
+    assert_eq!(parsed, sent);
+}

@@ -55,6 +55,7 @@ pub(crate) struct Order {
     /// The steps that have run.
     pub(crate) log: Vec<String>,
     is_paid: bool,
+    rates: Vec<f64>,
 }
 
 pub(crate) type Checkout = Saga<CrashingSession, Order>;
@@ -116,6 +117,27 @@ pub(crate) async fn wait_for(sagas: &Sagas<Service>, id: &str, status: Status) -
     wait_until(id, async || state().await.status == status).await;
     let order: Order = serde_json::from_slice(&state().await.state).unwrap();
     order.log
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn floats_keep_their_last_digit_between_steps() {
+    let rates = || (1..100).map(|number| f64::from(number).sqrt() / 7.0);
+    let quote = async move |_: &mut CrashingSession, order: &mut Order| -> Result<Progress, BoxError> {
+        order
+            .log
+            .push(order.rates.iter().copied().eq(rates()).to_string());
+        order.rates = rates().collect();
+        Ok(Progress::Done)
+    };
+    for shop in Shop::both("floats").await {
+        let saga = Saga::new("rates").step(Step::new("write", quote));
+        let saga = Arc::new(saga.step(Step::new("read", quote)));
+        let running = shop.run(&saga, "rates", shop.database(), quick());
+        shop.begin(&saga, "1").await;
+        let are_equal = wait_for(&shop.sagas("rates"), "1", Status::Finished).await;
+        assert_eq!(are_equal, ["false", "true"]);
+        running.abort();
+    }
 }
 
 /// The idempotency keys of all calls to a payment provider, which ignores duplicates.
