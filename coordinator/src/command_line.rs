@@ -29,7 +29,7 @@ pub(crate) struct Arguments {
 
 #[derive(Subcommand)]
 pub(crate) enum Command {
-    /// Run a coordinator node until SIGTERM or Ctrl-C.
+    /// Run a coordinator node until SIGTERM or Ctrl-C. SIGHUP reloads its configuration.
     Serve {
         /// The node's configuration file; coordinator/config/node1.toml is a sample.
         #[arg(long)]

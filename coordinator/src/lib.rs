@@ -42,7 +42,8 @@ pub use node::{
 };
 pub use page::{LocalPage, PageError};
 pub use process::{
-    LOG_FILTER, LogFormat, LogLines, LogOutput, SpanExport, log_to, runtime, until_terminated,
+    LOG_FILTER, LogFormat, LogLines, LogOutput, ReloadSignal, SpanExport, log_to, runtime, server_signals,
+    until_terminated,
 };
 #[cfg(feature = "simulation")]
 pub use raft::seed_raft;

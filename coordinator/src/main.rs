@@ -12,7 +12,8 @@ use std::time::Duration;
 use clap::Parser as _;
 use unanimo_coordinator::{
     BootstrapError, COMMIT, ClusterOperator, Config, LOG_FILTER, LocalPage, LogFormat, LogLines, LogOutput,
-    Operator, RunError, SpanExport, TransactionQuery, VERSION, log_to, run_from, runtime, until_terminated,
+    Operator, RunError, SpanExport, TransactionQuery, VERSION, log_to, run_from, runtime, server_signals,
+    until_terminated,
 };
 use unanimo_core::{error_chain, printable};
 use unanimo_proto::transport::{Connector, TcpConnector, descriptor_limit, raise_descriptor_limit};
@@ -226,6 +227,7 @@ async fn execute(
 
 /// Runs a node until it is terminated.
 async fn serve(file: PathBuf, identity: &Identity, log: LogLines) -> Result<(), Box<dyn std::error::Error>> {
+    let (terminated, reload) = server_signals()?;
     let config = Config::load(&file)?;
     log_to(log, config.log_format, LOG_FILTER);
     // Called again to log its warning, because the first call ran before the log subscriber was installed.
@@ -236,7 +238,7 @@ async fn serve(file: PathBuf, identity: &Identity, log: LogLines) -> Result<(), 
     if let Err(error) = raise_descriptor_limit() {
         tracing::warn!(%error, limit = descriptor_limit(), "cannot raise the limit of file descriptors");
     }
-    run_from(file, config, until_terminated()?).await?;
+    run_from(file, reload, config, terminated).await?;
     Ok(())
 }
 

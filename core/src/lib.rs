@@ -56,6 +56,7 @@ pub use record::{Contradiction, Prepared, Record, RegistrationPosition};
 pub use text::abbreviation::abbreviate;
 pub use text::address::{Address, AddressError};
 pub use text::error_chain::{causes, error_chain, panic_text, with_causes};
+pub use text::path::{UnexpandedPath, check_expanded};
 pub use text::pem::normalize_pem;
 pub use text::secret::trim_secret;
 pub use text::terminal::{in_one_line, is_interpreted, printable};

@@ -35,7 +35,7 @@ services:
     network_mode: none
     working_dir: /etc/unanimo/certificates
     entrypoint: [sh, -c]
-    command: ["test -e operator/tls.crt || unanimo cert init --cluster demo --folder ."]
+    command: ["test -e operator/tls.crt || unanimo cert init --cluster demo --host 'node-{node}' --folder ."]
     volumes:
       - certificates:/etc/unanimo/certificates
 

@@ -5,6 +5,7 @@
 mod role_table;
 
 use std::fmt::Write as _;
+use std::net::IpAddr;
 use std::time::SystemTime;
 
 use rustls::pki_types::CertificateDer;
@@ -22,6 +23,7 @@ pub use role_table::{BadEntry, Holder, NoRole, RoleTable};
 pub struct Certificate {
     subject: String,
     uris: Vec<String>,
+    hosts: Vec<String>,
     serial: String,
     valid_from: SystemTime,
     expires: SystemTime,
@@ -44,14 +46,21 @@ impl Certificate {
     pub fn from_der(der: &[u8]) -> Result<Self, BadCertificate> {
         let certificate = x509_cert::Certificate::from_der(der)?.tbs_certificate;
         let names = certificate.get::<SubjectAltName>()?;
-        let names = names.into_iter().flat_map(|(_, names)| names.0);
-        let uris = names.filter_map(|name| match name {
-            GeneralName::UniformResourceIdentifier(uri) => Some(uri.as_str().to_owned()),
-            _ => None,
-        });
+        let (mut uris, mut hosts) = (Vec::new(), Vec::new());
+        for name in names.into_iter().flat_map(|(_, names)| names.0) {
+            match name {
+                GeneralName::UniformResourceIdentifier(uri) => uris.push(uri.as_str().to_owned()),
+                GeneralName::DnsName(host) => hosts.push(host.as_str().to_owned()),
+                GeneralName::IpAddress(ip) => {
+                    hosts.extend(ip_address(ip.as_bytes()).map(|ip| ip.to_string()))
+                }
+                _ => {}
+            }
+        }
         Ok(Self {
             subject: certificate.subject.to_string(),
-            uris: uris.collect(),
+            uris,
+            hosts,
             serial: serial_to_hex(certificate.serial_number.as_bytes()),
             valid_from: certificate.validity.not_before.to_system_time(),
             expires: certificate.validity.not_after.to_system_time(),
@@ -77,6 +86,11 @@ impl Certificate {
         &self.uris
     }
 
+    /// The DNS names and IP addresses among the alternative names.
+    pub fn hosts(&self) -> &[String] {
+        &self.hosts
+    }
+
     /// The serial number in hexadecimal, as `openssl x509 -serial` prints it.
     pub fn serial(&self) -> &str {
         &self.serial
@@ -96,6 +110,11 @@ impl Certificate {
     pub fn public_key(&self) -> &[u8] {
         &self.public_key
     }
+}
+
+fn ip_address(bytes: &[u8]) -> Option<IpAddr> {
+    let v4 = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
+    v4.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from)).ok()
 }
 
 fn serial_to_hex(bytes: &[u8]) -> String {

@@ -19,7 +19,7 @@ use crate::config::{
 /// The commands about the configuration of a node. All read the same environment variables as `unanimo serve`.
 #[derive(Clone, Debug, Subcommand)]
 pub enum ConfigCommand {
-    /// List all problems that would prevent a node from starting on this machine. The node may be running.
+    /// List all problems that would prevent a node from starting on this machine, or from reaching its peers. The node may be running.
     Check {
         /// The node's configuration file.
         file: PathBuf,
@@ -44,8 +44,9 @@ impl ConfigCommand {
                 check_machine(&mut draft);
                 let replaced = draft.replaced();
                 let config = draft.finish(&file)?;
-                let (file, cluster, node) = (file.display(), config.cluster, config.node.0);
+                let (file, cluster, node) = (file.display(), &config.cluster, config.node.0);
                 let mut report = format!("{file}: valid for node {node} of cluster {cluster}\n");
+                report.push_str(&format!("data folder {}\n", config.absolute_data().display()));
                 for value in replaced {
                     report.push_str(&format!("environment variable {value}\n"));
                 }

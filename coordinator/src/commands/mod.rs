@@ -8,6 +8,7 @@ mod counts;
 mod durations;
 mod messages;
 mod operator;
+mod paths;
 mod recovery;
 mod status_text;
 

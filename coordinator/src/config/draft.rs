@@ -5,7 +5,7 @@ use std::ffi::OsString;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-use unanimo_core::{Address, ClusterId};
+use unanimo_core::{Address, ClusterId, check_expanded};
 use unanimo_proto::certificate::RoleTable;
 
 use super::environment::{key_of, override_file, variable_for};
@@ -83,7 +83,12 @@ impl Draft {
         if data.as_ref().is_some_and(|data| data.as_os_str().is_empty()) {
             findings.add("data", "name the folder for the data of this node");
         }
-        let tls = findings.check("tls", TlsConfig::new(file.certificates, file.tls));
+        let data = data.filter(|data| findings.check("data", check_expanded(data)).is_some());
+        let is_expanded = |folder: &PathBuf| findings.check("certificates", check_expanded(folder)).is_some();
+        let tls = match file.certificates.as_ref().is_none_or(is_expanded) {
+            true => findings.check("tls", TlsConfig::new(file.certificates, file.tls)),
+            false => None,
+        };
         let roles = role_table(cluster.as_ref(), file.roles, &mut findings);
         Self {
             findings,

@@ -1,5 +1,5 @@
 //! Reloads the limits of a running node. A thread polls the configuration file; while the file cannot be read or is not valid, the earlier
-//! limits stay in force.
+//! limits stay in force. SIGHUP makes the thread read the file and log the result, even if the file has not changed.
 //!
 //! All other settings are read only at startup. If they change later, the node logs their names.
 
@@ -14,6 +14,7 @@ use serde_json::Value;
 
 use super::draft::read_text;
 use super::{ConfigError, Draft, LimitsConfig};
+use crate::process::ReloadSignal;
 
 /// How often the file is read. A change applies once two reads agree, because the file may be half-written.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -41,7 +42,7 @@ impl LiveLimits {
     }
 
     /// Starts a thread that applies the limits of the configuration file whenever they change, as long as a clone of `self` exists.
-    pub(crate) fn follow(&self, file: PathBuf) -> Result<(), Box<dyn Error>> {
+    pub(crate) fn follow(&self, file: PathBuf, signal: ReloadSignal) -> Result<(), Box<dyn Error>> {
         let draft = Draft::load(&file)?;
         for value in draft.replaced() {
             tracing::info!(file = %file.display(), "environment variable {value}");
@@ -54,7 +55,7 @@ impl LiveLimits {
         };
         thread::Builder::new()
             .name("configuration".to_owned())
-            .spawn(move || watcher.watch())?;
+            .spawn(move || watcher.watch(&signal))?;
         Ok(())
     }
 }
@@ -67,7 +68,7 @@ struct Watcher {
 }
 
 impl Watcher {
-    fn watch(mut self) {
+    fn watch(mut self, signal: &ReloadSignal) {
         // `tried` has the contents that were last applied or refused, and `last` those of the previous read.
         let (mut tried, mut last): (Option<Contents>, Option<Contents>) = (None, None);
         loop {
@@ -75,8 +76,13 @@ impl Watcher {
             let Some(limits) = self.limits.upgrade() else {
                 return;
             };
+            // Taken before the read, so that the read sees what was written before the signal.
+            let is_requested = signal.take();
             let found = read_text(&self.file).map_err(|error| error.to_string());
-            if last.as_ref() == Some(&found) && tried.as_ref() != Some(&found) {
+            if is_requested {
+                tracing::info!(file = %self.file.display(), "reloading the configuration on SIGHUP");
+            }
+            if is_requested || (last.as_ref() == Some(&found) && tried.as_ref() != Some(&found)) {
                 match &found {
                     Ok(text) => self.reload(text, &limits),
                     Err(error) => self.refuse(error),

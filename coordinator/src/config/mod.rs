@@ -120,6 +120,11 @@ impl Config {
         !is_local && self.tls.accepts_plain_text()
     }
 
+    /// The data folder as an absolute path, for messages: a relative one depends on where the process was started.
+    pub(crate) fn absolute_data(&self) -> PathBuf {
+        std::path::absolute(&self.data).unwrap_or_else(|_| self.data.clone())
+    }
+
     /// The address at which the other nodes reach this one.
     pub fn address(&self) -> &str {
         &self.peers[&self.node]

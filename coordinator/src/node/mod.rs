@@ -24,7 +24,7 @@ use crate::cluster::{Bootstrap, ClusterNodes, LocalNode, OwnAddress};
 use crate::config::{Config, LiveLimits, TlsConfig};
 use crate::driver::Driver;
 pub use crate::ids::{IdSource, RandomIds};
-use crate::process::DiskSpaceReader;
+use crate::process::{DiskSpaceReader, ReloadSignal};
 use crate::raft::{Cause, Replica, ReplicaOptions};
 use crate::readiness::{Readiness, ReadinessSlot};
 pub use error::RunError;
@@ -50,19 +50,20 @@ pub async fn run(
     run_boxed(config, None, Box::pin(shutdown)).await
 }
 
-/// Like [`run`], and reloads the limits whenever `file` changes.
+/// Like [`run`], and reloads the limits whenever `file` changes or `reload` asks for it.
 pub async fn run_from(
     file: PathBuf,
+    reload: ReloadSignal,
     config: Config,
     shutdown: impl Future<Output = ()> + Send + 'static,
 ) -> Result<(), RunError> {
-    run_boxed(config, Some(file), Box::pin(shutdown)).await
+    run_boxed(config, Some((file, reload)), Box::pin(shutdown)).await
 }
 
 /// [`run`] without type parameters: the node is compiled here, and not again in each program that runs one.
 fn run_boxed(
     config: Config,
-    file: Option<PathBuf>,
+    file: Option<(PathBuf, ReloadSignal)>,
     shutdown: BoxFuture<'static, ()>,
 ) -> BoxFuture<'static, Result<(), RunError>> {
     Box::pin(async move {
@@ -82,12 +83,13 @@ fn run_boxed(
             }
             None => None,
         };
+        tracing::info!(data = %config.absolute_data().display(), "opening the data folder");
         let parts = Parts::real(&config)?;
         warn_about_plain_text(&config);
         let acceptor = Acceptor::new(listener).with_plain_text(config.tls.plain_text());
         let incoming = Box::new(acceptor.incoming_with(parts.credentials.clone()));
         let limits = LiveLimits::new(config.limits);
-        if let Some(Err(error)) = file.map(|file| limits.follow(file)) {
+        if let Some(Err(error)) = file.map(|(file, reload)| limits.follow(file, reload)) {
             tracing::warn!(%error, "cannot watch the configuration file; limit changes require a restart");
         }
         run_node((config, limits), parts, incoming, readiness, exporter, shutdown).await

@@ -15,5 +15,5 @@ pub(crate) use http_request::serve_request;
 pub use log_output::{LOG_FILTER, LogLines, LogOutput};
 pub use logging::{LogFormat, log_to};
 pub use runtime::runtime;
-pub use signals::until_terminated;
+pub use signals::{ReloadSignal, server_signals, until_terminated};
 pub use span_export::SpanExport;

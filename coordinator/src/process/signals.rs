@@ -1,4 +1,4 @@
-//! Signals that end the process.
+//! Signals that end the process, or make it reload its settings.
 
 use std::io;
 use std::sync::Arc;
@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use futures::future::select_all;
 use tokio::signal::unix::{SignalKind, signal};
 
-/// Completes at the first SIGTERM, SIGINT (Ctrl-C) or SIGHUP (the terminal is closed), to start a graceful shutdown. A
-/// second signal kills the process. The handlers are installed by the call, not by the first poll.
+/// For commands that run in a terminal: completes at the first SIGTERM, SIGINT (Ctrl-C) or SIGHUP (the terminal is closed), to start a
+/// graceful shutdown. A second signal kills the process. The handlers are installed by the call, not by the first poll.
 ///
 /// An ignored SIGHUP, as under `nohup`, stays ignored.
 ///
@@ -20,6 +20,33 @@ pub fn until_terminated() -> io::Result<impl Future<Output = ()> + Send + 'stati
     if !is_hangup_ignored() {
         kinds.push(SignalKind::hangup());
     }
+    until_any(kinds)
+}
+
+/// For servers: as [`until_terminated`], but SIGHUP requests a reload, as `systemctl reload` and logrotate expect.
+///
+/// # Errors
+///
+/// The system refuses to install a handler.
+pub fn server_signals() -> io::Result<(impl Future<Output = ()> + Send + 'static, ReloadSignal)> {
+    let reload = ReloadSignal::default();
+    signal_hook::flag::register(SignalKind::hangup().as_raw_value(), Arc::clone(&reload.0))?;
+    let terminated = until_any(vec![SignalKind::terminate(), SignalKind::interrupt()])?;
+    Ok((terminated, reload))
+}
+
+/// Whether a reload has been requested. The default value never requests one.
+#[derive(Debug, Default)]
+pub struct ReloadSignal(Arc<AtomicBool>);
+
+impl ReloadSignal {
+    /// Whether the signal has arrived since the last call.
+    pub(crate) fn take(&self) -> bool {
+        self.0.swap(false, Ordering::SeqCst)
+    }
+}
+
+fn until_any(kinds: Vec<SignalKind>) -> io::Result<impl Future<Output = ()> + Send + 'static> {
     let is_stopping = Arc::new(AtomicBool::new(false));
     let mut signals = Vec::with_capacity(kinds.len());
     for kind in kinds {

@@ -530,3 +530,138 @@ fn unsupported_keys_and_certificates_are_explained() {
         assert!(problem().contains(expected), "{}", problem());
     }
 }
+
+#[test]
+fn a_node_certificate_names_its_hosts_and_loopback() {
+    let names = |folder: &Folder, name: &str, host: &str| {
+        let option = match host.parse::<std::net::IpAddr>() {
+            Ok(_) => "-verify_ip",
+            Err(_) => "-verify_hostname",
+        };
+        let verify = format!("verify {option} {host} -CAfile {name}/ca.crt {name}/tls.crt");
+        folder.openssl(&verify).status.success()
+    };
+    let folder = Folder::new();
+    let config = concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/compose/node.toml");
+    let report = folder.make(&format!(
+        "init --config {config} --host n{{node}}.example.,10.0.0.{{node}}"
+    ));
+    assert!(
+        report.contains("node/2 at node-2, n2.example, 10.0.0.2, "),
+        "{report}"
+    );
+    // The second round checks that a renewal keeps the hosts.
+    for _ in 0..2 {
+        for host in [
+            "node-2",
+            "n2.example",
+            "10.0.0.2",
+            "localhost",
+            "127.0.0.1",
+            "::1",
+        ] {
+            assert!(names(&folder, "node-2", host), "{host}");
+            assert!(!names(&folder, "operator", host), "{host}");
+        }
+        assert!(!names(&folder, "node-2", "node-1"));
+        folder.make("node 2 --replace");
+    }
+    folder.make("node 2 --replace --host [2001:db8::2]");
+    assert!(names(&folder, "node-2", "2001:db8::2") && names(&folder, "node-2", "localhost"));
+    assert!(!names(&folder, "node-2", "node-2"));
+    // A participant could otherwise pose as a node to a client that checks only the host.
+    folder.make("participant shop");
+    assert!(!names(&folder, "shop", "localhost"));
+    for host in [
+        "node-4:7101",
+        "https://node-4",
+        "http://node-4",
+        "0.0.0.0",
+        "a,,b",
+    ] {
+        let refused = folder.run_err(&format!("node 4 --host {host}"));
+        assert!(refused.contains("without a port"), "{refused}");
+    }
+}
+
+#[test]
+fn config_check_explains_chains_that_peers_refuse() {
+    let folder = Folder::new();
+    folder.make("init --cluster demo --nodes 1");
+    let openssl = |arguments: &str| {
+        let output = folder.openssl(arguments);
+        assert!(output.status.success(), "{output:?}");
+    };
+    let key = "-nodes -newkey ec -pkeyopt ec_paramgen_curve:P-256";
+    openssl(&format!(
+        "req -x509 {key} -keyout root.key -out node-1/ca.crt -subj /CN=root"
+    ));
+    openssl(&format!(
+        "req -new {key} -keyout team.key -out team.request -subj /CN=team"
+    ));
+    openssl("req -new -key node-1/tls.key -out node.request -subj /CN=node");
+    let issue = |name: &str, (issuer, key): (&str, &str), extensions: &str| {
+        fs::write(folder.file("extensions"), extensions).unwrap();
+        openssl(&format!(
+            "x509 -req -in {name}.request -CA {issuer} -CAkey {key} -set_serial 1 -extfile extensions -out {name}.crt"
+        ));
+        folder.read(&format!("{name}.crt"))
+    };
+    let config = folder.file("node.toml");
+    let text = format!(
+        "cluster = 'demo'\nnode = 1\nlisten = '127.0.0.1:7101'\ndata = '{}'\ncertificates = '{}'\n\
+         [[peers]]\nnode = 1\naddress = '127.0.0.1:7101'\n",
+        folder.file("data").display(),
+        folder.file("node-1").display()
+    );
+    fs::write(&config, text).unwrap();
+    for (team, has_intermediate, expected) in [
+        ("CA:TRUE", true, None),
+        (
+            "CA:TRUE\nnameConstraints=critical,permitted;DNS:example",
+            true,
+            None,
+        ),
+        (
+            "CA:TRUE",
+            false,
+            Some("append the intermediate certificates to tls.crt"),
+        ),
+        (
+            "CA:TRUE\nnameConstraints=critical,permitted;URI:demo",
+            true,
+            Some("name constraints"),
+        ),
+        ("CA:FALSE", true, Some("its issuer is no authority")),
+        (
+            "CA:TRUE\n1.2.3.4=critical,ASN1:NULL",
+            true,
+            Some("a critical extension"),
+        ),
+    ] {
+        let team = issue(
+            "team",
+            ("node-1/ca.crt", "root.key"),
+            &format!("basicConstraints={team}"),
+        );
+        let own = issue(
+            "node",
+            ("team.crt", "team.key"),
+            "subjectAltName=URI:spiffe://demo/node/1",
+        );
+        let intermediate = if has_intermediate { team.as_str() } else { "" };
+        fs::write(folder.file("node-1/tls.crt"), own + intermediate).unwrap();
+        let checked = unanimo(&["config", "check", config.to_str().unwrap()]);
+        let errors = String::from_utf8(checked.stderr).unwrap();
+        assert_eq!(
+            checked.status.success(),
+            expected.is_none(),
+            "{expected:?}: {errors}"
+        );
+        assert!(errors.contains(expected.unwrap_or_default()), "{errors}");
+        assert!(
+            !errors.contains("Error(") && !errors.contains("UnknownIssuer"),
+            "{errors}"
+        );
+    }
+}

@@ -161,3 +161,47 @@ fn config_check_finds_a_dangling_link_and_an_unwritable_lock_file() {
         problems()
     );
 }
+
+#[test]
+fn a_path_that_only_a_shell_understands_is_refused_before_anything_is_written() {
+    let (folder, work) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+    let file = folder.path().join("node.toml").display().to_string();
+    let address = format!("127.0.0.1:{}", free_port());
+    let refuses = |arguments: &[&str], data: &str, place: &str| {
+        let mut command = Command::new("timeout");
+        command
+            .args(["60", env!("CARGO_BIN_EXE_unanimo")])
+            .args(arguments);
+        let output = command
+            .env("UNANIMO_DATA", data)
+            .current_dir(work.path())
+            .output()
+            .unwrap();
+        let error = String::from_utf8(output.stderr).unwrap();
+        assert!(!output.status.success(), "{arguments:?}");
+        assert!(
+            error.contains(&format!("{place}: only a shell expands")),
+            "{error}"
+        );
+        assert_eq!(fs::read_dir(work.path()).unwrap().count(), 0, "{arguments:?}");
+    };
+    for (keys, data, place) in [
+        ("data = '~/unanimo'", "", "key data"),
+        ("data = '$HOME/unanimo'", "", "key data"),
+        ("", "data-${NODE}", "UNANIMO_DATA"),
+        ("data = 'data'\ncertificates = '~/node-1'", "", "key certificates"),
+    ] {
+        let text = format!(
+            "cluster = 'demo'\nnode = 1\nlisten = '{address}'\n{keys}\n[[peers]]\nnode = 1\naddress = '{address}'\n"
+        );
+        fs::write(&file, text).unwrap();
+        refuses(&["config", "check", &file], data, place);
+        refuses(&["serve", "--config", &file], data, place);
+    }
+    refuses(
+        &["cert", "init", "--cluster", "demo", "--folder=~/certificates"],
+        "",
+        "<FOLDER>'",
+    );
+    refuses(&["backup", "~/backups", "--node", &address], "", "FILE>'");
+}

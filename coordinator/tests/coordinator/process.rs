@@ -266,20 +266,37 @@ async fn all_interfaces_report_the_same_version() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn sighup_stops_a_node_gracefully_unless_ignored() {
-    let mut node = Node::start("");
-    node.until_it_leads().await;
-    node.process.signal("-HUP");
-    let ended = node.process.ended().await;
-    assert!(ended.success(), "{ended}");
-    // The node ignores SIGHUP, as under `nohup`.
-    let node = Node::start("trap '' HUP");
-    node.until_it_leads().await;
-    let status = std::fs::read_to_string(format!("/proc/{}/status", node.process.id())).unwrap();
-    // One bit per signal, beginning with SIGHUP. Other signals may be ignored as well.
-    let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    let ignored = u64::from_str_radix(ignored.unwrap().trim(), 16).unwrap();
-    assert_eq!(ignored & 1, 1, "{ignored:x}");
+async fn sighup_reloads_the_configuration_and_the_node_keeps_running() {
+    // The second node starts with SIGHUP ignored, as under `nohup`.
+    for shell in ["", "trap '' HUP"] {
+        let mut node = Node::start(shell);
+        node.until_it_leads().await;
+        let file = node.folder.path().join("node.toml");
+        let text = std::fs::read_to_string(&file).unwrap();
+        std::fs::write(&file, format!("{text}[limits]\nmembers = 5\n")).unwrap();
+        for signals in 1..=2 {
+            node.process.signal("-HUP");
+            eventually("a reload", async || {
+                let reloads = node.process.log().matches("configuration on SIGHUP").count();
+                (reloads == signals).then_some(())
+            })
+            .await;
+        }
+        node.process.until_logged("limits.members = 5").await;
+        node.until_it_leads().await;
+        node.process.signal("-TERM");
+        assert!(node.process.ended().await.success());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_log_names_the_absolute_data_folder() {
+    // `$4` is the configuration file.
+    let node = Node::start(r#"cd "${4%/*}"; export UNANIMO_DATA=relative"#);
+    let folder = node.folder.path().canonicalize().unwrap().join("relative");
+    node.process
+        .until_logged(&format!("data={}", folder.display()))
+        .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -41,7 +41,8 @@ spec:
   commonName: node-1
   subject: {organizations: [demo]}
   uris: ["spiffe://demo/node/1"]
-  dnsNames: [node.demo.unanimo]
+  dnsNames: [unanimo-1.unanimo, localhost, node.demo.unanimo]
+  ipAddresses: [127.0.0.1, "::1"]
   usages: [digital signature, server auth, client auth]
   privateKey: {algorithm: ECDSA, size: 256, rotationPolicy: Always}
 ---
@@ -57,7 +58,8 @@ spec:
   commonName: node-2
   subject: {organizations: [demo]}
   uris: ["spiffe://demo/node/2"]
-  dnsNames: [node.demo.unanimo]
+  dnsNames: [unanimo-2.unanimo, localhost, node.demo.unanimo]
+  ipAddresses: [127.0.0.1, "::1"]
   usages: [digital signature, server auth, client auth]
   privateKey: {algorithm: ECDSA, size: 256, rotationPolicy: Always}
 ---
@@ -73,7 +75,8 @@ spec:
   commonName: node-3
   subject: {organizations: [demo]}
   uris: ["spiffe://demo/node/3"]
-  dnsNames: [node.demo.unanimo]
+  dnsNames: [unanimo-3.unanimo, localhost, node.demo.unanimo]
+  ipAddresses: [127.0.0.1, "::1"]
   usages: [digital signature, server auth, client auth]
   privateKey: {algorithm: ECDSA, size: 256, rotationPolicy: Always}
 ---

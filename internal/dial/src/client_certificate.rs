@@ -9,6 +9,7 @@ use rustls::sign::CertifiedKey;
 use thiserror::Error;
 use unanimo_core::normalize_pem;
 
+use super::explanation::explain_refusal;
 use super::pem;
 
 /// The beginning of PEM text: plain, and in base64, as in a Kubernetes secret.
@@ -115,14 +116,12 @@ impl ClientCertificate {
     fn explain(&self, error: &rustls::Error) -> ClientCertificateError {
         let problem = match error {
             rustls::Error::InconsistentKeys(InconsistentKeys::KeyMismatch) => {
-                format!("its first certificate does not belong to the key in {}", self.key.display())
+                format!(
+                    "its first certificate does not belong to the key in {}",
+                    self.key.display()
+                )
             }
-            // rustls has no variant for this error.
-            _ if error.to_string().contains("UnsupportedCertVersion") => {
-                "it is an X.509 version 1 certificate. Issue one of version 3, e.g. with extendedKeyUsage=clientAuth".to_owned()
-            }
-            rustls::Error::InvalidCertificate(cause) => format!("it is malformed or unsupported ({cause})"),
-            _ => error.to_string(),
+            _ => explain_refusal(error),
         };
         unusable(&self.certificate, problem)
     }

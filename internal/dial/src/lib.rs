@@ -4,6 +4,7 @@
 //! this code with the gRPC transport without compiling that transport.
 
 mod client_certificate;
+pub mod explanation;
 mod host_addresses;
 pub mod pem;
 mod resolver;

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::pin::pin;
 
 use clap::Args;
-use unanimo_coordinator::{COMMIT, VERSION, export_metrics, until_terminated, watch_exporter};
+use unanimo_coordinator::{COMMIT, VERSION, export_metrics, server_signals, watch_exporter};
 use unanimo_messages::{BoxError, Relay};
 
 use crate::broker::BrokerArguments;
@@ -28,7 +28,9 @@ pub(crate) struct RelayArguments {
 
 impl RelayArguments {
     pub(crate) async fn run(self, database: DatabaseArguments) -> Result<(), BoxError> {
-        let mut terminated = pin!(until_terminated()?);
+        // A relay has no configuration file, so SIGHUP finds nothing to reload.
+        let (terminated, _) = server_signals()?;
+        let mut terminated = pin!(terminated);
         let (_, mut options) = database.options(&self.source)?;
         options.follow_log = self.follow_log;
         let broker = self.broker.publisher().await?;

@@ -142,8 +142,8 @@ async fn a_refused_handshake_is_a_definite_error_with_a_reason() {
     let untrusted_peer = |issuer: &Authority| {
         let folder = issuer.folder("node/2");
         fs::write(folder.join("ca.crt"), authority.pem()).unwrap();
-        // The certificate itself is valid: peers that trust its issuer would accept it.
-        assert_eq!(Credentials::open(&folder).unwrap().refusal(), None);
+        let refusal = Credentials::open(&folder).unwrap().refusal().unwrap();
+        assert!(refusal.contains("no authority in ca.crt"), "{refusal}");
         (
             folder,
             "does not trust its authority",

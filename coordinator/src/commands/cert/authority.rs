@@ -130,10 +130,15 @@ impl Authority {
         &self.cluster
     }
 
-    /// Makes a certificate that is valid for `days` days, or until the authority expires.
-    pub(super) fn issue(&self, role: Role, days: u16) -> Result<IssuedCertificate, CertError> {
+    /// Makes a certificate that is valid for `days` days, or until the authority expires. `hosts` are DNS names and IP addresses.
+    pub(super) fn issue(
+        &self,
+        role: Role,
+        hosts: &[String],
+        days: u16,
+    ) -> Result<IssuedCertificate, CertError> {
         let principal = Principal::new(self.cluster.clone(), role)?;
-        let mut params = leaf_params(&principal)?;
+        let mut params = leaf_params(&principal, hosts)?;
         set_validity(
             &mut params,
             self.expires.min(SystemTime::now() + DAY * u32::from(days)),
@@ -158,16 +163,12 @@ fn authority_params(cluster: &ClusterId) -> CertificateParams {
     params
 }
 
-fn leaf_params(principal: &Principal) -> Result<CertificateParams, CertError> {
+fn leaf_params(principal: &Principal, hosts: &[String]) -> Result<CertificateParams, CertError> {
     let (cluster, role) = (principal.cluster(), principal.role());
-    let mut params = CertificateParams::default();
+    let mut params = CertificateParams::new(hosts)?;
     params.distinguished_name = subject(cluster, &common_name(role));
-    params.subject_alt_names = vec![SanType::URI(principal.to_string().try_into()?)];
-    if role.kind() == RoleKind::Node {
-        // Some clients have to check a host name, so all nodes share this DNS name, wherever they run.
-        let name = format!("node.{cluster}.unanimo");
-        params.subject_alt_names.push(SanType::DnsName(name.try_into()?));
-    }
+    let uri = SanType::URI(principal.to_string().try_into()?);
+    params.subject_alt_names.insert(0, uri);
     params.is_ca = IsCa::ExplicitNoCa;
     params.use_authority_key_identifier_extension = true;
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];

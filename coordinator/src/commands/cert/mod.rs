@@ -6,18 +6,22 @@
 mod authority;
 mod error;
 mod files;
+mod hosts;
 mod own_folder;
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand, value_parser};
 use unanimo_core::access::{AllowedMembers, Role};
-use unanimo_core::{ClientId, ClusterId, OperatorId, ParticipantId};
+use unanimo_core::{Address, ClientId, ClusterId, OperatorId, ParticipantId};
 
+use super::paths::expanded_path;
 use crate::config::Config;
 use authority::{AUTHORITY, Authority};
 pub use error::CertError;
 use files::exists;
+use hosts::{HostPattern, hosts_of_node};
 pub(super) use own_folder::replaced_certificates;
 use own_folder::{OwnFolder, is_unlimited};
 
@@ -35,9 +39,12 @@ pub enum CertCommand {
         /// Number of nodes. Their ids count from 1.
         #[arg(long, default_value_t = 3, value_parser = value_parser!(u64).range(1..=100))]
         nodes: u64,
-        /// Take the cluster's name and the ids of its nodes from the configuration file of a node.
+        /// Take the cluster's name and the ids and hosts of its nodes from the configuration file of a node.
         #[arg(long, conflicts_with_all = ["cluster", "nodes"])]
         config: Option<PathBuf>,
+        /// The hosts at which callers reach the nodes.
+        #[command(flatten)]
+        hosts: Hosts,
         /// The folder for the certificates, and their validity.
         #[command(flatten)]
         place: Place,
@@ -47,6 +54,9 @@ pub enum CertCommand {
         /// The node's id.
         #[arg(value_parser = value_parser!(u64).range(1..))]
         id: u64,
+        /// The hosts at which callers reach the node.
+        #[command(flatten)]
+        hosts: Hosts,
         /// The folder, the validity, and whether the certificate replaces an older one.
         #[command(flatten)]
         change: Change,
@@ -82,11 +92,26 @@ pub enum CertCommand {
     },
 }
 
+/// The hosts that the certificate of a node names.
+#[derive(Clone, Debug, Args)]
+pub struct Hosts {
+    /// The names or IP addresses at which browsers and clients in other languages reach a node, separated by commas. `{node}` stands for
+    /// its id. Loopback is always included; a renewal without this option keeps the hosts.
+    #[arg(long = "host", value_name = "HOST", value_delimiter = ',', value_parser = HostPattern::parse)]
+    patterns: Vec<HostPattern>,
+}
+
+impl Hosts {
+    fn of_node(&self, node: u64) -> Vec<String> {
+        self.patterns.iter().map(|host| host.of_node(node)).collect()
+    }
+}
+
 /// The folder of new certificates, and their validity.
 #[derive(Clone, Debug, Args)]
 pub struct Place {
     /// The folder with the authority and all certificates.
-    #[arg(long, default_value = "certificates")]
+    #[arg(long, default_value = "certificates", value_parser = expanded_path())]
     folder: PathBuf,
     /// For how many days the certificates are valid.
     #[arg(long, default_value_t = 365, value_parser = value_parser!(u16).range(1..=3650))]
@@ -110,24 +135,36 @@ impl CertCommand {
     ///
     /// The message names the remedy. Existing files are unchanged, except for those to be replaced.
     pub fn run(self) -> Result<String, CertError> {
+        let mut given_hosts = Vec::new();
         let (role, change) = match self {
             Self::Init {
                 cluster,
                 nodes,
                 config,
+                hosts,
                 place,
             } => {
-                let (cluster, nodes) = match (cluster, config) {
-                    (Some(cluster), _) => (cluster, (1..=nodes).collect()),
+                let (cluster, nodes): (_, BTreeMap<_, _>) = match (cluster, config) {
+                    (Some(cluster), _) => (
+                        cluster,
+                        (1..=nodes).map(|node| (node, hosts.of_node(node))).collect(),
+                    ),
                     (None, Some(file)) => {
                         let (cluster, peers) = Config::load_members(&file)?;
-                        (cluster, peers.keys().map(|node| node.0).collect())
+                        let nodes = peers.iter().map(|(node, address)| {
+                            let listed = address.parse().map(|address: Address| address.host().to_owned());
+                            (node.0, listed.into_iter().chain(hosts.of_node(node.0)).collect())
+                        });
+                        (cluster, nodes.collect())
                     }
                     (None, None) => unreachable!("the argument parser requires --cluster or --config"),
                 };
                 return init(cluster, nodes, &place);
             }
-            Self::Node { id, change } => (Role::Node(id), change),
+            Self::Node { id, hosts, change } => {
+                given_hosts = hosts.of_node(id);
+                (Role::Node(id), change)
+            }
             Self::Participant { name, change } => (Role::Participant(name), change),
             Self::Client {
                 name,
@@ -144,7 +181,7 @@ impl CertCommand {
         };
         let authority = Authority::open(&change.place.folder)?;
         let own = OwnFolder::of(&change.place.folder, &role);
-        let report = issue(&authority, role, &change)?;
+        let report = issue(&authority, role, given_hosts, &change)?;
         let next = match change.replace {
             // The trailing `/.` copies the contents: without it, `cp -r` would create a subfolder in the folder in use.
             true => format!(
@@ -159,8 +196,13 @@ impl CertCommand {
     }
 }
 
-fn init(cluster: ClusterId, nodes: Vec<u64>, place: &Place) -> Result<String, CertError> {
-    let mut roles: Vec<Role> = nodes.into_iter().map(Role::Node).collect();
+/// `nodes` has the hosts of each node.
+fn init(
+    cluster: ClusterId,
+    mut nodes: BTreeMap<u64, Vec<String>>,
+    place: &Place,
+) -> Result<String, CertError> {
+    let mut roles: Vec<Role> = nodes.keys().copied().map(Role::Node).collect();
     roles.push(Role::Operator(OperatorId::new(OPERATOR)?));
     let folder = place.folder.join(AUTHORITY);
     let authority = if exists(&folder)? {
@@ -190,7 +232,11 @@ fn init(cluster: ClusterId, nodes: Vec<u64>, place: &Place) -> Result<String, Ce
     let folder = folder.display();
     let mut report = format!("{folder}: the authority of the cluster {}\n", authority.cluster());
     for role in roles {
-        report.push_str(&issue(&authority, role, &change)?);
+        let hosts = match &role {
+            Role::Node(node) => nodes.remove(node).unwrap_or_default(),
+            Role::Participant(_) | Role::Client { .. } | Role::Operator(_) => Vec::new(),
+        };
+        report.push_str(&issue(&authority, role, hosts, &change)?);
     }
     report.push_str(&format!(
         "Next: copy each folder to the machine of its process, but not {folder}: its key can make any certificate. Make more \
@@ -212,22 +258,35 @@ fn without_certificate(roles: Vec<Role>, folder: &Path) -> Result<Vec<Role>, Cer
     Ok(missing)
 }
 
-/// Makes one certificate, and returns a line about it.
-fn issue(authority: &Authority, role: Role, change: &Change) -> Result<String, CertError> {
+/// Makes one certificate, and returns a line about it. Only nodes have `hosts`.
+fn issue(
+    authority: &Authority,
+    role: Role,
+    mut hosts: Vec<String>,
+    change: &Change,
+) -> Result<String, CertError> {
     let own = OwnFolder::of(&change.place.folder, &role);
     let role = own.check(role, change.replace)?;
     // If the replaced certificate has leaked, the operator needs its serial number to revoke it.
     let replaced = own.certificate().map_or_else(String::new, |replaced| {
         format!("; it replaces the one with serial number {}", replaced.serial())
     });
-    let issued = authority.issue(role, change.place.days)?;
+    let mut at = String::new();
+    if matches!(role, Role::Node(_)) {
+        if let Some(replaced) = own.certificate().filter(|_| hosts.is_empty()) {
+            hosts = replaced.hosts().to_vec();
+        }
+        hosts = hosts_of_node(authority.cluster(), hosts);
+        at = format!(" at {}", hosts.join(", "));
+    }
+    let issued = authority.issue(role, &hosts, change.place.days)?;
     own.write(&issued)?;
     let rights = match is_unlimited(issued.principal.role()) {
         true => ", which may use all participants",
         false => "",
     };
     Ok(format!(
-        "{}: a certificate for {}{rights}, valid until {}{replaced}\n",
+        "{}: a certificate for {}{at}{rights}, valid until {}{replaced}\n",
         own.path().display(),
         issued.principal,
         issued.last_day

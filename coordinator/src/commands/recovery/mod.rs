@@ -18,6 +18,7 @@ use unanimo_proto::transport::Connector;
 use unanimo_proto::v1::{ResolveTransactionRequest, resolve_transaction_request};
 
 use super::{ANY_NODE, ClusterOperator, Operator};
+use crate::commands::paths::expanded_path;
 use crate::process::until_terminated;
 pub use error::BackupError;
 
@@ -67,7 +68,7 @@ pub enum RecoveryCommand {
 #[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
 pub struct BackupArguments {
     /// The file to write, or a folder for a file that is named after the cluster and the time.
-    #[arg(value_name = "FOLDER|FILE", required = true)]
+    #[arg(value_name = "FOLDER|FILE", required = true, value_parser = expanded_path())]
     to: Option<PathBuf>,
     /// Any node, as host:port.
     #[arg(long, default_value = ANY_NODE)]

@@ -7,9 +7,10 @@ use rustls::client::Resumption;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use rustls::version::TLS13;
-use rustls::{CertificateError, ClientConfig, Error, NamedGroup, RootCertStore, ServerConfig};
+use rustls::{ClientConfig, Error, NamedGroup, RootCertStore, ServerConfig};
+use unanimo_core::ClusterId;
 use unanimo_core::access::{Principal, Role};
-use unanimo_core::{ClusterId, Timestamp};
+use unanimo_dial::explanation::explain_refusal;
 use unanimo_dial::pem::check_key;
 
 use super::files::{CredentialsError, Files};
@@ -53,7 +54,9 @@ impl TlsConfig {
         let principal = principal.map_err(|error| files.bad_certificate(error))?;
         let mut roots = RootCertStore::empty();
         for authority in files.authorities()? {
-            roots.add(authority).map_err(|error| files.bad_authority(error))?;
+            roots
+                .add(authority)
+                .map_err(|error| files.bad_authority(explain_refusal(&error)))?;
         }
         let verifier = Verifier::new(roles, revoked.clone(), roots, &provider);
         let verifier = Arc::new(verifier.map_err(|error| files.bad_authority(error))?);
@@ -62,7 +65,7 @@ impl TlsConfig {
         let server = server(&provider, &verifier, chain.clone(), key);
         Ok(Self {
             client: Arc::new(client.map_err(|error| files.bad_certificate(explain_refusal(&error)))?),
-            server: Arc::new(server.map_err(|error| files.bad_certificate(error))?),
+            server: Arc::new(server.map_err(|error| files.bad_certificate(explain_refusal(&error)))?),
             principal,
             expires,
             renewal_due: renewal_due(own.valid_from(), expires),
@@ -94,17 +97,6 @@ impl TlsConfig {
         }
     }
 
-    /// Why peers refuse the certificate of this process, regardless of which authorities they trust.
-    pub(super) fn refusal(&self) -> Option<String> {
-        match self.check_own() {
-            Ok(())
-            | Err(Error::InvalidCertificate(
-                CertificateError::UnknownIssuer | CertificateError::BadSignature,
-            )) => None,
-            Err(error) => Some(explain_refusal(&error)),
-        }
-    }
-
     /// Refuses a new certificate if peers would refuse it, or if it names another role: a process checks its role only at startup.
     pub(super) fn check_successor(&self, next: &Self) -> Result<(), String> {
         let (started, found) = (&self.principal, &next.principal);
@@ -122,35 +114,6 @@ impl TlsConfig {
             }
             Ok(()) | Err(_) => Ok(()),
         }
-    }
-}
-
-/// Why peers would refuse the certificate of this process. Replaces the library's text, which includes the time of the check and would
-/// defeat the deduplication of log lines.
-pub(super) fn explain_refusal(error: &Error) -> String {
-    let date = |time: UnixTime| Timestamp::from_unix_ms(time.as_secs().saturating_mul(1000)).date();
-    match error {
-        Error::InvalidCertificate(CertificateError::NotValidYetContext { not_before, .. }) => format!(
-            "it is not valid before {}, which is in the future by this machine's clock",
-            date(*not_before)
-        ),
-        Error::InvalidCertificate(CertificateError::ExpiredContext { not_after, .. }) => {
-            format!("it expired at {}", date(*not_after))
-        }
-        Error::InvalidCertificate(CertificateError::InvalidPurposeContext { required, .. }) => format!(
-            "its extended key usage lacks {required}: nodes and participants need server and client authentication, others client \
-             authentication"
-        ),
-        Error::InvalidCertificate(
-            CertificateError::UnsupportedSignatureAlgorithmContext { .. }
-            | CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. },
-        ) => "its chain has an unsupported signature; authorities need RSA, Ed25519, or ECDSA P-256 or P-384 with SHA-256 or SHA-384".to_owned(),
-        // rustls has no variant for this error of its verifier.
-        Error::InvalidCertificate(CertificateError::Other(other)) if format!("{other:?}").contains("CaUsedAsEndEntity") => {
-            "it is the certificate of an authority; issue one with CA:FALSE".to_owned()
-        }
-        Error::InconsistentKeys(_) => "its first certificate does not match tls.key".to_owned(),
-        error => error.to_string(),
     }
 }
 

@@ -11,9 +11,10 @@ use std::time::{Duration, Instant, SystemTime};
 use rustls::pki_types::CertificateDer;
 use unanimo_core::ClusterId;
 use unanimo_core::access::{Principal, SerialNumber};
+use unanimo_dial::explanation::explain_refusal;
 
 use super::admission::{Admission, Admissions};
-use super::config::{TlsConfig, explain_refusal};
+use super::config::TlsConfig;
 use super::files::{CredentialsError, Files, Fingerprint};
 use super::revocation_list::RevocationList;
 use super::verifier::Side;
@@ -142,9 +143,10 @@ impl Credentials {
         self.current().renewal_due
     }
 
-    /// Why peers refuse the certificate of this process, such as its validity period or its extended key usage. None if they may accept it.
+    /// Why peers with the same authorities refuse the certificate of this process, such as its validity period or a missing intermediate
+    /// certificate. None if they accept it.
     pub fn refusal(&self) -> Option<String> {
-        self.current().refusal()
+        self.current().check_own().err().as_ref().map(explain_refusal)
     }
 
     /// Replaces the list of revoked certificates with these serial numbers. Open connections with a revoked certificate end within

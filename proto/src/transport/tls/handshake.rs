@@ -12,6 +12,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 use unanimo_core::access::{Server, WrongServer};
 use unanimo_core::causes;
+use unanimo_dial::explanation::{explain_refusal, in_words};
 
 use super::config::TlsConfig;
 use super::credentials::Credentials;
@@ -178,14 +179,19 @@ fn explain(error: &Error) -> String {
                 "the peer requires a certificate: give this process a certificate folder"
             }
             AlertDescription::CertificateUnknown => {
-                "the peer refused the certificate of this process, because it names no role in the peer's cluster, or is malformed: \
-                 issue a new one with `unanimo cert`"
+                "the peer refused the certificate of this process, because it names no role in the peer's cluster, or its chain is not \
+                 supported: the peer's log has the reason. `unanimo cert` issues a suitable one"
             }
             AlertDescription::UnsupportedCertificate => {
                 "the peer refused the certificate of this process, because its extended key usage is wrong: nodes and \
                  participants need server and client authentication, others client authentication"
             }
-            _ => return format!("the peer refused the connection with the TLS alert {alert:?}"),
+            _ => {
+                return format!(
+                    "the peer refused the connection with the TLS alert \"{}\"",
+                    in_words(alert)
+                );
+            }
         },
         Error::InvalidCertificate(problem) => match problem {
             CertificateError::Expired | CertificateError::ExpiredContext { .. } => {
@@ -202,13 +208,13 @@ fn explain(error: &Error) -> String {
                 "the authority of the peer's certificate is not trusted: give the peer a certificate of the cluster's authority, or \
                  add its authority to ca.crt here"
             }
-            _ => return format!("the peer's certificate is not usable: {problem}"),
+            _ => return format!("the peer's certificate is not usable: {}", explain_refusal(error)),
         },
         Error::NoCertificatesPresented => "the peer presented no certificate: give it a certificate folder",
         Error::InvalidMessage(InvalidMessage::InvalidContentType) => {
             "the peer speaks plain text: give it a certificate folder, too"
         }
-        _ => return format!("TLS failed: {error}"),
+        _ => return format!("TLS failed: {}", explain_refusal(error)),
     };
     explanation.to_owned()
 }
