@@ -1,7 +1,7 @@
 //! The client of a cluster.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Once, OnceLock};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use tonic::{Request, Status};
@@ -10,7 +10,7 @@ use unanimo_core::mutants::{self, Mutant};
 use unanimo_core::registration::RegistrationReply;
 use unanimo_core::table::{ClusterIdentity, Level};
 use unanimo_core::{
-    AbortReason, Address, CallEnd, ClusterId, Decision, EarlierCall, IdempotencyKey, Members, Operation,
+    AbortReason, CallEnd, ClusterId, Decision, EarlierCall, IdempotencyKey, Members, Operation,
     ParticipantId, Position, Receipts, TransactionId,
 };
 use unanimo_proto::identity::{Caller, IdentityHeader};
@@ -47,25 +47,16 @@ pub struct Client {
 }
 
 impl Client {
-    /// A client over TCP, in plaintext, with default options. It connects at its first use in each tokio runtime, so it may be
+    /// A client over TCP, in plain text, with default options. It connects at its first use in each tokio runtime, so it may be
     /// created outside of a runtime and outlive one.
+    ///
+    /// It refuses addresses beyond loopback. For those use [`connect_with`](Self::connect_with), or give [`new`](Self::new) a connector
+    /// from [`TcpConnector::allow_plain_text`].
     pub fn connect(
         cluster: ClusterId,
         coordinators: impl IntoIterator<Item = impl Into<String>>,
     ) -> Result<Self, ClientError> {
         let options = ClientOptions::new(cluster, coordinators);
-        let is_remote = |address: &String| {
-            address
-                .parse()
-                .is_ok_and(|address: Address| !address.is_loopback())
-        };
-        if let Some(coordinator) = options.coordinators.iter().find(|address| is_remote(address)) {
-            static WARNED: Once = Once::new();
-            WARNED.call_once(|| tracing::warn!(
-                coordinator,
-                "connections are neither encrypted nor authenticated; use Client::connect_with and a certificate"
-            ));
-        }
         Self::new(options, TcpConnector::shared().as_ref())
     }
 

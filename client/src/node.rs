@@ -86,6 +86,7 @@ impl Node {
         connector: &dyn Connector,
         (preference, identity): (Preference, IdentityHeader),
     ) -> Result<Self, BadAddress> {
+        connector.check(address)?;
         let shared = connector.to_shared();
         let mut connections = Vec::new();
         if shared.is_none() {

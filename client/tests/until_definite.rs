@@ -233,7 +233,14 @@ async fn balanced_client(
         timeout: TIMEOUT,
     };
     (
-        Client::new(options, &TcpConnector { keepalive }).unwrap(),
+        Client::new(
+            options,
+            &TcpConnector {
+                keepalive,
+                ..TcpConnector::default()
+            },
+        )
+        .unwrap(),
         accepted,
     )
 }
@@ -362,7 +369,10 @@ async fn cancelled_calls_fail_over_from_a_frozen_node() {
             attempt_timeout: TIMEOUT,
             ..options
         },
-        &TcpConnector { keepalive },
+        &TcpConnector {
+            keepalive,
+            ..TcpConnector::default()
+        },
     )
     .unwrap();
     let mut call = Box::pin(submit(&client, TIMEOUT));
@@ -970,6 +980,21 @@ fn a_client_needs_a_valid_address() {
             "{error}"
         );
     }
+}
+
+#[tokio::test]
+async fn plain_text_beyond_loopback_has_to_be_allowed() {
+    let (_coordinator, address) = ScriptedCoordinator::start([Answer::Decide(Decision::Commit)]).await;
+    // `127.1` reaches the test's own server, but the check reads only the text and treats it as another machine.
+    let remote = address.replace("127.0.0.1", "127.1");
+    let refused = Client::connect("test".parse().unwrap(), [&address, &remote]);
+    let refused = refused.err().unwrap().to_string();
+    for expected in [&remote, "allow_plain_text", "share their idempotency keys"] {
+        assert!(refused.contains(expected), "{refused}");
+    }
+    let options = ClientOptions::new("test".parse().unwrap(), [remote]);
+    let allowed = Client::new(options, &TcpConnector::allow_plain_text(true)).unwrap();
+    assert_eq!(submit(&allowed, TIMEOUT).await.1.unwrap(), Decision::Commit);
 }
 
 #[tokio::test]

@@ -23,6 +23,9 @@ pub(crate) struct Arguments {
     /// authority.
     #[arg(long, global = true, value_name = "FILE")]
     pub(crate) roles: Option<PathBuf>,
+    /// Call nodes on other machines without a certificate, and so without encryption or authentication.
+    #[arg(long, global = true)]
+    pub(crate) allow_plain_text: bool,
     #[command(subcommand)]
     pub(crate) command: Command,
 }

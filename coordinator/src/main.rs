@@ -37,6 +37,7 @@ struct Identity {
     /// None for plain text.
     certificates: Option<PathBuf>,
     roles: Option<PathBuf>,
+    allow_plain_text: bool,
 }
 
 impl Identity {
@@ -46,6 +47,9 @@ impl Identity {
         match command {
             Command::Serve { .. } if has_certificates => Err(
                 "serve does not accept --certificates: set a node's certificate in its configuration file (key certificates)",
+            ),
+            Command::Serve { .. } | Command::Config { .. } if self.allow_plain_text => Err(
+                "this command does not accept --allow-plain-text: set allow_plain_text = true in the node's configuration file",
             ),
             Command::Config { .. } | Command::Messages(_) if has_certificates || self.roles.is_some() => Err(
                 "this command does not accept --certificates or --roles, because it calls no coordinator: see its --help",
@@ -88,7 +92,7 @@ impl Identity {
     fn connector(&self) -> Result<Arc<dyn Connector>, Box<dyn std::error::Error>> {
         let Some(folder) = &self.certificates else {
             return match self.roles {
-                None => Ok(TcpConnector::shared()),
+                None => Ok(Arc::new(TcpConnector::allow_plain_text(self.allow_plain_text))),
                 Some(_) => Err("--roles requires --certificates: name the certificate's folder".into()),
             };
         };
@@ -106,9 +110,14 @@ fn main() -> ExitCode {
     let Arguments {
         certificates,
         roles,
+        allow_plain_text,
         command,
     } = Arguments::parse();
-    let identity = Identity { certificates, roles };
+    let identity = Identity {
+        certificates,
+        roles,
+        allow_plain_text,
+    };
     let result = runtime()
         .map_err(|error| format!("cannot start the worker threads: {error}").into())
         .and_then(|runtime| {
@@ -220,7 +229,7 @@ async fn execute(
             }
         }
         Command::Snapshot { node } => identity.operator(&node)?.snapshot().await?,
-        Command::Messages(command) => return Err(command.run().into()),
+        Command::Messages(command) => return Err(command.run(identity.allow_plain_text).into()),
     }
     Ok(ExitCode::SUCCESS)
 }

@@ -11,10 +11,12 @@ use thiserror::Error;
 use tonic::Status;
 use unanimo_client::ClientError;
 use unanimo_core::{
-    AddressError, ClusterId, Contradiction, Generation, ParticipantId, TransactionId, Violation, error_chain,
+    AddressError, ClusterId, Contradiction, Generation, ParticipantId, TransactionId, UnexpandedPath,
+    Violation, error_chain,
 };
 use unanimo_journal::{AppendError, OpenError, Sequence};
 use unanimo_proto::storage::UnreadableRecord;
+use unanimo_proto::transport::PlainTextRefused;
 use unanimo_proto::{BadContext, ErrorReason, refusal, with_retry_after};
 use unanimo_table::TableError;
 
@@ -147,6 +149,17 @@ pub enum StartError {
         /// The unspecified address, as given.
         address: String,
     },
+    /// The participant has no certificate, and would talk to other machines.
+    #[error(
+        "the participant would use {address} without ParticipantOptions::with_credentials, but {PlainTextRefused}"
+    )]
+    PlainText {
+        /// Its own address, or that of a coordinator.
+        address: String,
+    },
+    /// The path of the data folder is one that only a shell understands.
+    #[error("invalid data folder: {0}")]
+    UnexpandedPath(#[from] UnexpandedPath),
     /// The participant's own address is invalid.
     #[error("invalid participant address: {0}")]
     Address(#[from] AddressError),

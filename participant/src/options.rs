@@ -4,10 +4,12 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use unanimo_core::{ClusterId, Limits, ParticipantId};
+use unanimo_core::{Address, ClusterId, Limits, ParticipantId, check_expanded};
 use unanimo_journal::{Disk, DiskExecutor};
 use unanimo_proto::transport::{Clock, Connector, Credentials};
 use unanimo_table::Table;
+
+use crate::StartError;
 
 /// Identity, addresses and limits of a participant (R14). Start from [`ParticipantOptions::new`] and change
 /// fields.
@@ -25,6 +27,9 @@ pub struct ParticipantOptions {
     /// The data folder, exclusive to this participant. Has `journal/` and `branches/`; created if missing. None for a participant
     /// [without one](Self::without_folder).
     pub data: Option<PathBuf>,
+    /// Whether a participant without [credentials](Self::with_credentials) may call, and be called by, other machines. Any program on the
+    /// network can then send it decisions. Default `false`: such a participant is confined to loopback.
+    pub allow_plain_text: bool,
     /// Maximum branches in flight. Each has its redo in memory, and locks in the resource manager. Above this limit new transactions are
     /// refused with a retry hint; known ones continue. Default 4096, the capacity of one connection; with redos of 64 KiB that is 256 MiB.
     pub in_flight: usize,
@@ -115,6 +120,7 @@ impl ParticipantOptions {
             address: address.into(),
             coordinators: coordinators.into_iter().map(Into::into).collect(),
             data: None,
+            allow_plain_text: false,
             in_flight: 4096,
             request: Limits::default(),
             redo_bytes: 64 * 1024,
@@ -139,7 +145,7 @@ impl ParticipantOptions {
 
     /// Adds the certificate of this participant, for TLS with the coordinators:
     /// `options.with_credentials(Credentials::open("certificates/bank-north")?)`. Messages of coordinators are then accepted from
-    /// certified nodes only. Without a certificate all connections are plain text. Needs the feature `tls`.
+    /// certified nodes only. Without a certificate, see [`allow_plain_text`](Self::allow_plain_text). Needs the feature `tls`.
     pub fn with_credentials(self, credentials: Credentials) -> StartOptions {
         StartOptions {
             options: self,
@@ -158,6 +164,25 @@ impl ParticipantOptions {
 pub struct StartOptions {
     pub(crate) options: ParticipantOptions,
     pub(crate) credentials: Option<Credentials>,
+}
+
+impl StartOptions {
+    /// Refuses unsafe options for the real disk and network, before anything is written.
+    pub(crate) fn check(&self) -> Result<(), StartError> {
+        let options = &self.options;
+        options.data.as_deref().map_or(Ok(()), check_expanded)?;
+        if self.credentials.is_some() || options.allow_plain_text {
+            return Ok(());
+        }
+        let addresses = std::iter::once(&options.address).chain(&options.coordinators);
+        let mut addresses = addresses.filter_map(|address| address.parse::<Address>().ok());
+        match addresses.find(|address| !address.is_loopback()) {
+            Some(address) => Err(StartError::PlainText {
+                address: address.to_string(),
+            }),
+            None => Ok(()),
+        }
+    }
 }
 
 /// Options without a certificate, for plain text.

@@ -321,7 +321,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_node_that_lacks_confirmed_entries_is_refused_as_a_copy() {
-        let peer = PeerNode::new(NodeId(2), "node-2:7102", &TcpConnector::default()).unwrap();
+        let peer = PeerNode::new(NodeId(2), "node-2:7102", &TcpConnector::allow_plain_text(true)).unwrap();
         for (last, confirmed) in [(0, None), (7, None), (7, Some(7)), (8, Some(7))] {
             assert!(
                 check_log(&peer, last, confirmed).is_ok(),

@@ -127,7 +127,7 @@ mod tests {
         let refusing = socket.local_addr().unwrap().to_string();
         let cases = [(refusing.as_str(), "refused"), ("node-2.invalid:7102", "lookup")];
         for (address, cause) in cases {
-            let peer = PeerNode::new(NodeId(2), address, &TcpConnector::default()).unwrap();
+            let peer = PeerNode::new(NodeId(2), address, &TcpConnector::allow_plain_text(true)).unwrap();
             let mut error = String::new();
             // On a busy machine the call may time out first.
             for _ in 0..100 {

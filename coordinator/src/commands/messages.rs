@@ -45,16 +45,22 @@ pub enum MessagesError {
 
 impl MessagesCommand {
     /// Replaces this process with `unanimo-messages`, which is beside this program or in PATH. Returns only if that fails.
-    pub fn run(self) -> MessagesError {
+    /// `allow_plain_text` is passed on to a relay.
+    pub fn run(self, allow_plain_text: bool) -> MessagesError {
         let (command, PassedArguments { arguments }) = match self {
             Self::Relay(arguments) => (Some("relay"), arguments),
             Self::Messages(arguments) => (None, arguments),
         };
+        let allowed = (command.is_some() && allow_plain_text).then_some("--allow-plain-text");
         let own = std::env::current_exe().ok();
         let beside = own.map(|own| own.with_file_name(PROGRAM));
         let program = beside.filter(|program| program.is_file());
         let program = program.unwrap_or_else(|| PROGRAM.into());
-        let error = Command::new(program).args(command).args(arguments).exec();
+        let error = Command::new(program)
+            .args(command)
+            .args(allowed)
+            .args(arguments)
+            .exec();
         match error.kind() {
             io::ErrorKind::NotFound => MessagesError::Missing,
             _ => MessagesError::Failed(error),

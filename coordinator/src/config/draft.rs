@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use unanimo_core::{Address, ClusterId, check_expanded};
 use unanimo_proto::certificate::RoleTable;
+use unanimo_proto::transport::PlainTextRefused;
 
 use super::environment::{key_of, override_file, variable_for};
 use super::file::File;
@@ -20,7 +21,14 @@ use crate::process::LogFormat;
 use crate::raft::NodeId;
 
 /// Keys whose values differ per node, and often come from its environment. A file that several nodes share may lack them.
-const KEYS_OF_ONE_NODE: [&str; 5] = ["node", "listen", "data", "certificates", "tls"];
+const KEYS_OF_ONE_NODE: [&str; 6] = [
+    "node",
+    "listen",
+    "data",
+    "certificates",
+    "tls",
+    "allow_plain_text",
+];
 
 /// A configuration under validation. Missing and invalid values are None, and are reported in `findings`.
 pub(crate) struct Draft {
@@ -31,6 +39,7 @@ pub(crate) struct Draft {
     pub(crate) listen: Option<Address>,
     pub(crate) metrics_address: Option<SocketAddr>,
     pub(crate) tls: Option<TlsConfig>,
+    allow_plain_text: bool,
     log_format: LogFormat,
     pub(crate) data: Option<PathBuf>,
     peers: Option<BTreeMap<NodeId, String>>,
@@ -50,7 +59,10 @@ impl Draft {
     /// Reads a node's configuration file in an environment that is meant for another node. Environment variables therefore apply only to
     /// keys that the file lacks.
     pub(crate) fn load_preferring_file(file: &Path) -> Result<Self, ConfigError> {
-        Ok(Self::preferring_file(&read_text(file)?, &process_environment))
+        let mut draft = Self::preferring_file(&read_text(file)?, &process_environment);
+        // That node is not started, so it makes no connections.
+        draft.findings.ignore("allow_plain_text");
+        Ok(draft)
     }
 
     pub(super) fn preferring_file(text: &str, environment: &dyn Fn(&str) -> Option<OsString>) -> Self {
@@ -89,6 +101,12 @@ impl Draft {
             true => findings.check("tls", TlsConfig::new(file.certificates, file.tls)),
             false => None,
         };
+        // A certificate folder that was dropped as malformed would look like a wish for plain text.
+        let is_plain = tls.as_ref().is_some_and(TlsConfig::accepts_plain_text)
+            && !findings.has_problem_with("certificates");
+        if is_plain && !file.allow_plain_text && !findings.is_partial() {
+            check_loopback(listen.as_ref(), peers.as_ref(), &mut findings);
+        }
         let roles = role_table(cluster.as_ref(), file.roles, &mut findings);
         Self {
             findings,
@@ -98,6 +116,7 @@ impl Draft {
             listen,
             metrics_address: file.metrics_address,
             tls,
+            allow_plain_text: file.allow_plain_text,
             log_format: file.log_format,
             data,
             peers,
@@ -146,6 +165,7 @@ impl Draft {
             listen: self.listen?.to_string(),
             metrics_address: self.metrics_address,
             tls: self.tls?,
+            allow_plain_text: self.allow_plain_text,
             log_format: self.log_format,
             data: self.data?,
             peers: self.peers?,
@@ -212,6 +232,25 @@ fn require<T>(key: &str, value: Option<T>, findings: &mut Findings) -> Option<T>
         findings.add(key, format!("it is missing; set it{or_variable}"));
     }
     value
+}
+
+/// Reports the first address of a node in plain text that other machines may have or reach.
+fn check_loopback(
+    listen: Option<&Address>,
+    peers: Option<&BTreeMap<NodeId, String>>,
+    findings: &mut Findings,
+) {
+    let peers = peers.into_iter().flat_map(BTreeMap::values);
+    let mut addresses = listen
+        .cloned()
+        .into_iter()
+        .chain(peers.filter_map(|peer| peer.parse().ok()));
+    if let Some(address) = addresses.find(|address| !address.is_loopback()) {
+        findings.add(
+            "allow_plain_text",
+            format!("this node would use {address} without TLS, but {PlainTextRefused}"),
+        );
+    }
 }
 
 fn check_peers(file: &File, findings: &mut Findings) -> Option<BTreeMap<NodeId, String>> {

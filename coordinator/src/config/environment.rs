@@ -16,7 +16,7 @@ struct Variable {
     set: fn(&mut File, &str) -> Result<(), String>,
 }
 
-const VARIABLES: [Variable; 7] = [
+const VARIABLES: [Variable; 8] = [
     Variable {
         name: "UNANIMO_NODE",
         key: "node",
@@ -54,6 +54,14 @@ const VARIABLES: [Variable; 7] = [
         },
     },
     Variable {
+        name: "UNANIMO_ALLOW_PLAIN_TEXT",
+        key: "allow_plain_text",
+        set: |file, value| {
+            file.allow_plain_text = switch(value)?;
+            Ok(())
+        },
+    },
+    Variable {
         name: "UNANIMO_DATA",
         key: "data",
         set: |file, value| {
@@ -65,8 +73,7 @@ const VARIABLES: [Variable; 7] = [
         name: "UNANIMO_JOIN",
         key: "join",
         set: |file, value| {
-            let join = value.parse::<bool>();
-            file.join = join.map_err(|_| format!("{value:?} is neither true nor false"))?;
+            file.join = switch(value)?;
             Ok(())
         },
     },
@@ -107,6 +114,12 @@ pub(super) fn override_file(
         let set = value.and_then(|value| set(file, value));
         findings.check(key, set);
     }
+}
+
+fn switch(value: &str) -> Result<bool, String> {
+    value
+        .parse()
+        .map_err(|_| format!("{value:?} is neither true nor false"))
 }
 
 /// Reads `1=node-1:7101,2=node-2:7101`.

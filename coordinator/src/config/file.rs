@@ -25,6 +25,7 @@ pub(super) struct File {
     pub(super) metrics_address: Option<SocketAddr>,
     pub(super) certificates: Option<PathBuf>,
     pub(super) tls: Option<tls::TlsMode>,
+    pub(super) allow_plain_text: bool,
     pub(super) log_format: LogFormat,
     pub(super) data: Option<PathBuf>,
     pub(super) join: bool,

@@ -50,6 +50,8 @@ pub struct Config {
     pub metrics_address: Option<SocketAddr>,
     /// How connections are protected.
     pub tls: TlsConfig,
+    /// Whether plain text, as far as `tls` accepts it, may leave this machine.
+    pub allow_plain_text: bool,
     /// The format of the log.
     pub log_format: LogFormat,
     /// The folder with all data of this node.

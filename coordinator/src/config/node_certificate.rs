@@ -56,14 +56,15 @@ pub(crate) fn credentials_of_node(
 pub(crate) fn connections(
     config: &Config,
 ) -> Result<(Option<Credentials>, Arc<dyn Connector>), NodeCertificateError> {
+    let plain = TcpConnector::allow_plain_text(config.allow_plain_text);
     let TlsConfig::On {
         certificates,
         plain_text,
     } = &config.tls
     else {
-        return Ok((None, TcpConnector::shared()));
+        return Ok((None, Arc::new(plain)));
     };
     let credentials = credentials_of_node(certificates, &config.cluster, config.node, &config.roles)?;
-    let connector = TlsConnector::new(credentials.clone(), *plain_text);
+    let connector = TlsConnector::new(credentials.clone(), *plain_text).limit_fallback(plain);
     Ok((Some(credentials), Arc::new(connector)))
 }

@@ -237,6 +237,7 @@ fn the_environment_has_precedence_over_the_file_and_the_file_over_the_defaults()
             "UNANIMO_LISTEN" => "0.0.0.0:7101",
             "UNANIMO_METRICS_ADDRESS" => "0.0.0.0:9101",
             "UNANIMO_CERTIFICATES" => "/certificates",
+            "UNANIMO_ALLOW_PLAIN_TEXT" => "false",
             "UNANIMO_DATA" => "/data",
             "UNANIMO_JOIN" => "true",
             "UNANIMO_PEERS" => "1=node-1:7101, 2=node-2:7101",
@@ -335,6 +336,39 @@ fn a_node_with_certificates_accepts_plaintext_only_if_tls_is_optional() {
     }
     let earlier = Config::parse(&sample_with(CERTIFICATES, ""), Path::new("node1.toml")).unwrap();
     assert!(earlier.tls.accepts_plain_text());
+}
+
+#[test]
+fn plain_text_beyond_loopback_has_to_be_allowed() {
+    let offered = format!("{CERTIFICATES}\ntls = \"offered\"");
+    for (from, to) in [
+        ("listen = \"127.0.0.1:7101\"", "listen = \"0.0.0.0:7101\""),
+        ("listen = \"127.0.0.1:7101\"", "listen = \"[::]:7101\""),
+        ("127.0.0.1:7102", "localhost.example:7102"),
+    ] {
+        let with = |keys: &str| sample_with(from, to).replace(CERTIFICATES, keys);
+        Config::parse(&with(CERTIFICATES), Path::new("node1.toml")).unwrap();
+        for keys in ["", &offered] {
+            let error = refused(&with(keys));
+            for expected in [
+                "key allow_plain_text",
+                "Use certificates",
+                "share their idempotency keys",
+            ] {
+                assert!(error.contains(expected), "{error}");
+            }
+            let allowed = with(&format!("{keys}\nallow_plain_text = true"));
+            Config::parse(&allowed, Path::new("node1.toml")).unwrap();
+            let variable = |name: &str| (name == "UNANIMO_ALLOW_PLAIN_TEXT").then(|| "true".into());
+            Draft::new(&with(keys), &variable)
+                .finish(Path::new("node1.toml"))
+                .unwrap();
+            // `unanimo cert init --config` is the remedy, and has to read the file.
+            Draft::new(&with(keys), &|_| None)
+                .into_members(Path::new("node1.toml"))
+                .unwrap();
+        }
+    }
 }
 
 #[test]

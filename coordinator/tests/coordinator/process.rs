@@ -165,7 +165,7 @@ async fn log_status_and_metrics_warn_of_plain_text_beyond_loopback() {
     let keys = format!("metrics_address = \"{metrics}\"");
     // `127.1` resolves to loopback, but the node does not recognise this spelling, so it warns although no other machine can reach it.
     for (host, expects_warning) in [("127.1", true), ("127.0.0.1", false)] {
-        let node = Node::start_at(host, "", &keys, "");
+        let node = Node::start_at(host, "", &format!("{keys}\nallow_plain_text = true"), "");
         node.until_it_leads().await;
         let log = node.process.until_logged("leading").await;
         let warning = "connections are neither encrypted nor authenticated";
@@ -185,6 +185,47 @@ async fn log_status_and_metrics_warn_of_plain_text_beyond_loopback() {
         );
         assert!(page.contains(&sample), "{page}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn nodes_and_commands_refuse_plain_text_beyond_loopback() {
+    const REFUSAL: &str = "plain text beyond loopback is refused";
+    // `127.1` counts as another machine, as above.
+    let mut exposed = Node::start_at("127.1", "", "", "");
+    assert!(!exposed.process.ended().await.success());
+    exposed.process.until_logged(REFUSAL).await;
+    assert!(!exposed.folder.path().join("data").exists());
+
+    let node = Node::start("");
+    node.until_it_leads().await;
+    let remote = node.address.replace("127.0.0.1", "127.1");
+    let backup = node.folder.path().join("backup").display().to_string();
+    for command in [
+        &["status", &remote][..],
+        &["status", "--node", &remote],
+        &["transactions", "--node", &remote],
+        &["backup", &backup, "--node", &remote],
+    ] {
+        let refused = crate::binary::unanimo(command);
+        assert!(!refused.status.success(), "{refused:?}");
+        assert!(format!("{refused:?}").contains(REFUSAL), "{refused:?}");
+        eventually("the allowed command", async || {
+            let allowed = crate::binary::unanimo(&[command, &["--allow-plain-text"]].concat());
+            allowed.status.success().then_some(())
+        })
+        .await;
+    }
+    // The node itself calls no other machine either.
+    let refused = crate::binary::unanimo(&[
+        "add-node",
+        "--id",
+        "2",
+        "--address",
+        &remote,
+        "--node",
+        &node.address,
+    ]);
+    assert!(format!("{refused:?}").contains(REFUSAL), "{refused:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

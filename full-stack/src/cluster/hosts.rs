@@ -81,7 +81,7 @@ async fn run_coordinator(
 fn config(host: &str, plan: &Plan) -> Result<Config, AnyError> {
     let node = host.trim_start_matches('c');
     let mut text = format!(
-        "cluster = \"{CLUSTER}\"\nnode = {node}\nlisten = \"{}\"\ndata = \"simulated\"\n",
+        "cluster = \"{CLUSTER}\"\nnode = {node}\nlisten = \"{}\"\ndata = \"simulated\"\nallow_plain_text = true\n",
         address(host)
     );
     for peer in plan.coordinator_hosts() {
@@ -138,6 +138,7 @@ async fn run_participant(
         ..Limits::default()
     };
     options.redo_bytes = 1024;
+    options.allow_plain_text = true;
     options.segment_bytes = JOURNAL_SEGMENT_BYTES;
     options.checkpoint_after = 16;
     let parts = ParticipantParts {

@@ -45,8 +45,10 @@ pub(super) fn coordinator_config<'a>(
 ) -> NodeConfig<'a> {
     let window_seconds = settings.retention().as_secs() as i64;
     let nodes = addresses.nodes();
+    let plain_text = settings.plain_text;
     let mut keys = toml::toml! {
         join = join
+        allow_plain_text = plain_text
         [raft]
         snapshot_every_entries = 400
         keep_entries = 200

@@ -110,7 +110,7 @@ impl Connections {
     /// The connector with the certificate of this role. The address is for the error text.
     pub(super) fn connector(&self, caller: &Caller, address: &str) -> Result<Arc<dyn Connector>, BadAddress> {
         let Some(certified) = &self.certified else {
-            return Ok(TcpConnector::shared());
+            return Ok(Arc::new(TcpConnector::allow_plain_text(true)));
         };
         match certified.get(caller) {
             Some(connector) => Ok(Arc::new(connector.clone())),

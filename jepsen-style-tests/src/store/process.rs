@@ -139,6 +139,7 @@ pub async fn run(config: StoreConfig) -> Result<(), StoreError> {
         config.coordinators,
         config.data.join("participant"),
     );
+    options.allow_plain_text = config.certificates.is_none();
     if let Some(mib) = config.segment_mib {
         options.segment_bytes = u64::from(mib) << 20;
     }

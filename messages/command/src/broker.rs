@@ -13,7 +13,7 @@ use unanimo_messages_rabbitmq::{RabbitMqOptions, RabbitMqPublisher};
 #[cfg(feature = "redis")]
 use unanimo_messages_redis::{RedisOptions, RedisPublisher};
 #[cfg(feature = "sqs")]
-use unanimo_messages_sqs::SqsPublisher;
+use unanimo_messages_sqs::{SqsOptions, SqsPublisher};
 
 use crate::database::url;
 #[cfg(feature = "kafka")]
@@ -48,6 +48,9 @@ pub(crate) struct BrokerArguments {
     /// RabbitMQ, set cacertfile in the URL instead.
     #[arg(long, value_name = "FOLDER")]
     broker_certificates: Option<PathBuf>,
+    /// Use a broker on another machine without TLS. Others on the network can then read the messages and the password.
+    #[arg(long)]
+    allow_plain_text: bool,
     /// RabbitMQ's exchange. Without it, a message goes to the queue with the name of its topic.
     #[arg(long, value_name = "NAME")]
     exchange: Option<String>,
@@ -99,32 +102,48 @@ impl BrokerArguments {
                     .into(),
             );
         }
+        let allow_plain_text = self.allow_plain_text;
         match feature {
             #[cfg(feature = "kafka")]
-            "kafka" => Ok(Broker::Kafka(KafkaPublisher::new(KafkaOptions {
-                certificates,
-                ..kafka::options(&url, password_file)?
-            }))),
+            "kafka" => {
+                let options = KafkaOptions {
+                    certificates,
+                    allow_plain_text,
+                    ..kafka::options(&url, password_file)?
+                };
+                options.check()?;
+                Ok(Broker::Kafka(KafkaPublisher::new(options)))
+            }
             #[cfg(feature = "nats")]
             "nats" => Ok(Broker::Nats(NatsPublisher::new(NatsOptions {
                 password_file,
                 certificates,
+                allow_plain_text,
                 ..NatsOptions::new(url)
             }))),
             #[cfg(feature = "rabbitmq")]
             "rabbitmq" => Ok(Broker::RabbitMq(RabbitMqPublisher::new(RabbitMqOptions {
                 password_file,
                 exchange: self.exchange.unwrap_or_default(),
+                allow_plain_text,
                 ..RabbitMqOptions::new(url)
             })?)),
             #[cfg(feature = "redis")]
-            "redis" => Ok(Broker::Redis(RedisPublisher::new(RedisOptions {
-                password_file,
-                certificates,
-                ..RedisOptions::new(url)
-            }))),
+            "redis" => {
+                let options = RedisOptions {
+                    password_file,
+                    certificates,
+                    allow_plain_text,
+                    ..RedisOptions::new(url)
+                };
+                options.check()?;
+                Ok(Broker::Redis(RedisPublisher::new(options)))
+            }
             #[cfg(feature = "sqs")]
-            "sqs" => Ok(Broker::Sqs(SqsPublisher::new(sqs::options(&url, password_file).await?))),
+            "sqs" => Ok(Broker::Sqs(SqsPublisher::new(SqsOptions {
+                allow_plain_text,
+                ..sqs::options(&url, password_file).await?
+            }))),
             _ => Err(format!(
                 "this program has no client for {scheme}: compile unanimo-messages-command with the feature `{feature}`"
             )

@@ -8,7 +8,7 @@ use krafka::auth::{AuthConfig, TlsConfig};
 use unanimo_messages::broker::{AUTHORITIES, CERTIFICATE, Failure, KEY, normalize_pem, password, tls};
 
 use crate::failure::connect_failure;
-use crate::options::{KafkaOptions, SaslMechanism, are_local};
+use crate::options::{KafkaOptions, SaslMechanism};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -20,6 +20,7 @@ pub(crate) async fn connect(
     options: &KafkaOptions,
     metadata_age: Option<Duration>,
 ) -> Result<Kafka, Failure> {
+    options.check()?;
     let servers = &options.servers;
     let security = security(options).await?;
     let mut builder = Kafka::builder(servers)
@@ -33,14 +34,7 @@ pub(crate) async fn connect(
         builder = builder.security(security);
     }
     let client = builder.connect().await;
-    let client = client.map_err(|error| connect_failure(&error, servers))?;
-    if !options.tls && !are_local(servers) {
-        tracing::warn!(
-            servers,
-            "the Kafka connection is in plain text: set the option `tls`"
-        );
-    }
-    Ok(client)
+    client.map_err(|error| connect_failure(&error, servers))
 }
 
 /// The security settings. None for plain text without a user.

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use unanimo_messages::broker::{Start, is_local};
+use unanimo_messages::broker::{Failure, Start, is_local, plain_text_refusal};
 
 /// Connection, publisher and subscriber options for Kafka.
 #[derive(Clone, Debug)]
@@ -13,6 +13,8 @@ pub struct KafkaOptions {
     /// Whether connections are encrypted, and the certificates of the brokers checked. Default: yes, unless all `servers` are on this
     /// machine.
     pub tls: bool,
+    /// Whether brokers on other machines may be called if `tls` is off. Default `false`.
+    pub allow_plain_text: bool,
     /// A folder with the trusted CA certificates in `ca.crt` (default: Mozilla's root certificates), and with
     /// `tls.crt` and `tls.key` if the brokers ask for a certificate. It is read again when the connection is lost. Default none.
     pub certificates: Option<PathBuf>,
@@ -52,6 +54,7 @@ impl KafkaOptions {
         Self {
             tls: !are_local(&servers),
             servers,
+            allow_plain_text: false,
             certificates: None,
             user: None,
             password_file: None,
@@ -62,14 +65,29 @@ impl KafkaOptions {
             redeliver_after: Duration::from_secs(10),
         }
     }
+
+    /// Checks what can be checked without a connection. Each connection does so, too.
+    ///
+    /// # Errors
+    ///
+    /// Plain text would leave this machine, and is not allowed.
+    pub fn check(&self) -> Result<(), Failure> {
+        match self.tls || self.allow_plain_text || are_local(&self.servers) {
+            true => Ok(()),
+            false => Err(Failure::Refused(plain_text_refusal(
+                "Kafka",
+                "the option `tls`, or a kafkas:// URL,",
+            ))),
+        }
+    }
 }
 
 /// Whether all servers are on this machine.
-pub(crate) fn are_local(servers: &str) -> bool {
+fn are_local(servers: &str) -> bool {
     servers.split(',').all(|server| {
         let server = server.trim();
         let (host, _) = server.rsplit_once(':').unwrap_or((server, ""));
-        is_local(host.trim_matches(['[', ']']))
+        is_local(host)
     })
 }
 

@@ -10,8 +10,11 @@ use unanimo_messages::broker::Start;
 #[derive(Clone)]
 pub struct NatsOptions {
     /// `tls://user:password@host:port`, or `tls://token@host:port`; several servers of a cluster are separated by commas. The server's
-    /// certificate is checked. `nats:` is plain text, unless the server asks for TLS.
+    /// certificate is checked. `nats:` is plain text on this machine, unless the server asks for TLS; other machines need TLS, or
+    /// [`allow_plain_text`](Self::allow_plain_text).
     pub url: String,
+    /// Whether a server on another machine may be used if it does not ask for TLS. Default `false`.
+    pub allow_plain_text: bool,
     /// A file with the password, or with the token if the URL has no user. It is read for each new connection, so rotating the secret needs
     /// no restart. Default none.
     pub password_file: Option<PathBuf>,
@@ -37,6 +40,7 @@ impl NatsOptions {
     pub fn new(url: impl Into<String>) -> Self {
         Self {
             url: url.into(),
+            allow_plain_text: false,
             password_file: None,
             certificates: None,
             domain: None,
@@ -55,6 +59,7 @@ impl fmt::Debug for NatsOptions {
             .field("password_file", &self.password_file)
             .field("certificates", &self.certificates)
             .field("domain", &self.domain)
+            .field("allow_plain_text", &self.allow_plain_text)
             .field("confirm_timeout", &self.confirm_timeout)
             .field("start", &self.start)
             .field("prefetch", &self.prefetch)

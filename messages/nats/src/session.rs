@@ -11,7 +11,7 @@ use async_nats::{
 };
 use percent_encoding::percent_decode_str;
 use tokio::sync::{broadcast, watch};
-use unanimo_messages::broker::{Failure, Session, is_local, password, tls};
+use unanimo_messages::broker::{Failure, Session, is_local, password, plain_text_refusal, tls};
 
 use crate::NatsOptions;
 
@@ -74,21 +74,26 @@ impl Connection {
                 ready(())
             });
         let asks_for_tls = servers.iter().any(ServerAddr::tls_required);
-        let settings = if asks_for_tls {
+        // A `nats:` URL of another machine still works if the server has TLS. Otherwise the client gives up before it logs in.
+        let is_confined = !asks_for_tls
+            && !options.allow_plain_text
+            && !servers.iter().all(|server| is_local(server.host()));
+        let settings = if asks_for_tls || is_confined {
             settings.require_tls(true)
         } else {
             settings.tls_optional()
         };
         let client = settings.connect(strip_credentials(&servers)?).await;
         drop(credentials);
-        let client = client.map_err(|error| connect_failure(&error, &addresses))?;
-        let is_plain = !asks_for_tls && !client.server_info().tls_required;
-        if is_plain && !servers.iter().all(|server| is_local(server.host())) {
-            tracing::warn!(
-                server = addresses,
-                "the NATS connection is in plain text; use a tls:// URL"
-            );
-        }
+        let client = client.map_err(|error| match connect_failure(&error, &addresses) {
+            Failure::Unavailable(reason) if is_confined && error.kind() == ConnectErrorKind::Tls => {
+                Failure::Unavailable(format!(
+                    "{reason}. Also, {}",
+                    plain_text_refusal("NATS", "a server with TLS")
+                ))
+            }
+            failure => failure,
+        })?;
         let mut jetstream = match &options.domain {
             Some(domain) => jetstream::with_domain(client.clone(), domain),
             None => jetstream::new(client.clone()),

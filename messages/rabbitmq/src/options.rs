@@ -10,6 +10,8 @@ pub struct RabbitMqOptions {
     /// `amqps://user:password@host:port/virtual-host`. The server's certificate has to be from a CA that the operating system trusts, or
     /// from a CA in the PEM file given with `?cacertfile=/path/to/root.pem`. `amqp:` is plain text.
     pub url: String,
+    /// Whether `amqp:` may name another machine. Default `false`.
+    pub allow_plain_text: bool,
     /// A file with the password, read for each new connection, so that a password change needs no restart. Default none.
     pub password_file: Option<PathBuf>,
     /// The exchange for messages; the routing key is the topic. Default: RabbitMQ's default exchange, whose name is empty, and which
@@ -26,6 +28,7 @@ impl RabbitMqOptions {
     pub fn new(url: impl Into<String>) -> Self {
         Self {
             url: url.into(),
+            allow_plain_text: false,
             password_file: None,
             exchange: String::new(),
             confirm_timeout: Duration::from_secs(30),
@@ -40,6 +43,7 @@ impl fmt::Debug for RabbitMqOptions {
         f.debug_struct("RabbitMqOptions")
             .field("password_file", &self.password_file)
             .field("exchange", &self.exchange)
+            .field("allow_plain_text", &self.allow_plain_text)
             .field("confirm_timeout", &self.confirm_timeout)
             .field("prefetch", &self.prefetch)
             .finish_non_exhaustive()

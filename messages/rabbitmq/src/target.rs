@@ -10,7 +10,7 @@ use percent_encoding::percent_decode_str;
 use thiserror::Error;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
-use unanimo_messages::broker::{Failure, connect, is_local, password};
+use unanimo_messages::broker::{Failure, connect, is_local, password, plain_text_refusal};
 
 use crate::connection::Connection;
 use crate::options::RabbitMqOptions;
@@ -50,6 +50,9 @@ pub enum UrlError {
         SETTINGS.join(", ")
     )]
     Setting,
+    /// The URL names another machine without TLS, and `allow_plain_text` is not set.
+    #[error("{}", plain_text_refusal("RabbitMQ", "an amqps:// URL"))]
+    PlainText,
 }
 
 /// The server, and the settings of each connection.
@@ -75,11 +78,8 @@ impl Target {
                 return Err(UrlError::Setting);
             }
         }
-        if uri.scheme == AMQPScheme::AMQP && !is_local(&uri.authority.host) {
-            tracing::warn!(
-                host = uri.authority.host,
-                "the RabbitMQ connection is in plain text; encrypt with amqps:"
-            );
+        if uri.scheme == AMQPScheme::AMQP && !options.allow_plain_text && !is_local(&uri.authority.host) {
+            return Err(UrlError::PlainText);
         }
         Ok(Self {
             uri,
@@ -145,6 +145,21 @@ mod tests {
 
     fn target(url: &str) -> Result<Target, UrlError> {
         Target::new(&RabbitMqOptions::new(url))
+    }
+
+    #[test]
+    fn plain_text_beyond_loopback_has_to_be_allowed() {
+        for local in ["amqp://localhost", "amqp://127.0.0.1", "amqp://[::1]:5672"] {
+            assert!(target(local).is_ok(), "{local}");
+        }
+        let mut remote = RabbitMqOptions::new("amqp://127.1");
+        let refused = Target::new(&remote).err().unwrap().to_string();
+        assert!(
+            refused.contains("amqps://") && refused.contains("allow_plain_text"),
+            "{refused}"
+        );
+        remote.allow_plain_text = true;
+        assert!(Target::new(&remote).is_ok());
     }
 
     #[test]

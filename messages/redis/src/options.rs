@@ -11,6 +11,8 @@ use unanimo_messages::broker::Start;
 pub struct RedisOptions {
     /// `rediss://user:password@host:port/database`, whose server certificate is checked. `redis:` is plain text.
     pub url: String,
+    /// Whether `redis:` may name another machine. Default `false`.
+    pub allow_plain_text: bool,
     /// A file with the password, which is read for each new connection, so that a password change needs no restart. Default none.
     pub password_file: Option<PathBuf>,
     /// A folder with the trusted CA certificates in `ca.crt` (default: those of the operating system), and with
@@ -32,6 +34,7 @@ impl RedisOptions {
     pub fn new(url: impl Into<String>) -> Self {
         Self {
             url: url.into(),
+            allow_plain_text: false,
             password_file: None,
             certificates: None,
             confirm_timeout: Duration::from_secs(30),
@@ -48,6 +51,7 @@ impl fmt::Debug for RedisOptions {
         f.debug_struct("RedisOptions")
             .field("password_file", &self.password_file)
             .field("certificates", &self.certificates)
+            .field("allow_plain_text", &self.allow_plain_text)
             .field("confirm_timeout", &self.confirm_timeout)
             .field("start", &self.start)
             .field("prefetch", &self.prefetch)

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use redis::aio::MultiplexedConnection;
 use redis::{
-    AsyncConnectionConfig, Cmd, ConnectionAddr, ErrorKind, IntoConnectionInfo as _, ProtocolVersion,
-    RedisConnectionInfo, RedisError, Value,
+    AsyncConnectionConfig, Cmd, ConnectionAddr, ConnectionInfo, ErrorKind, IntoConnectionInfo as _,
+    ProtocolVersion, RedisConnectionInfo, RedisError, Value,
 };
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
-use unanimo_messages::broker::{Failure, Session, Transport, connect, is_local, password, tls};
+use unanimo_messages::broker::{Failure, Session, Transport, check_plain_text, connect, password, tls};
 
 use crate::RedisOptions;
 
@@ -38,12 +38,7 @@ impl Session for Connection {
 
 impl Connection {
     pub(crate) async fn open(options: &RedisOptions) -> Result<Self, Failure> {
-        let secure = options.url.strip_prefix("rediss://");
-        // Hides `rediss:` from the client and sets up TLS here, because the client's own TLS panics in a program with several cryptographic
-        // providers.
-        let url = secure.map_or(options.url.clone(), |rest| format!("redis://{rest}"));
-        // Discards the parser's error, which may quote the password.
-        let info = url.into_connection_info().map_err(|_| bad_url())?;
+        let (info, has_tls) = options.target()?;
         let ConnectionAddr::Tcp(host, port) = info.addr() else {
             return Err(bad_url());
         };
@@ -54,9 +49,9 @@ impl Connection {
         if let Some(password) = password(options.password_file.as_deref()).await? {
             handshake = handshake.set_password(password);
         }
-        let tls = match secure {
-            Some(_) => Some(Arc::new(tls(options.certificates.as_deref()).await?)),
-            None => None,
+        let tls = match has_tls {
+            true => Some(Arc::new(tls(options.certificates.as_deref()).await?)),
+            false => None,
         };
         let response_timeout = options.confirm_timeout.saturating_add(BLOCK);
         let settings = AsyncConnectionConfig::new().set_response_timeout(Some(response_timeout));
@@ -68,19 +63,12 @@ impl Connection {
             connection.run(&redis::cmd("PING")).await?;
             Ok::<_, RedisError>(connection)
         };
-        let opened = match timeout(CONNECT_TIMEOUT, opening).await {
+        match timeout(CONNECT_TIMEOUT, opening).await {
             Ok(opened) => opened.map_err(|error| connect_failure(&error, &address)),
             Err(_) => Err(Failure::Unavailable(format!(
                 "Redis connection attempt timed out after {CONNECT_TIMEOUT:?}: check the address {address}, and that the server is running"
             ))),
-        };
-        if opened.is_ok() && secure.is_none() && !is_local(host) {
-            tracing::warn!(
-                server = &*address,
-                "the Redis connection is in plain text; use a rediss:// URL"
-            );
         }
-        opened
     }
 
     async fn start(
@@ -117,6 +105,30 @@ impl Connection {
             retire.disarm();
         }
         done
+    }
+}
+
+impl RedisOptions {
+    /// Checks what can be checked without a connection. Each connection does so, too.
+    ///
+    /// # Errors
+    ///
+    /// The URL is malformed; or plain text would leave this machine, and is not allowed.
+    pub fn check(&self) -> Result<(), Failure> {
+        self.target().map(drop)
+    }
+
+    /// The server, and whether it is called with TLS.
+    fn target(&self) -> Result<(ConnectionInfo, bool), Failure> {
+        let secure = self.url.strip_prefix("rediss://");
+        // Hides `rediss:` from the client, because the client's own TLS panics in a program with several cryptographic providers.
+        let url = secure.map_or(self.url.clone(), |rest| format!("redis://{rest}"));
+        // Discards the parser's error, which may quote the password.
+        let info = url.into_connection_info().map_err(|_| bad_url())?;
+        if let (ConnectionAddr::Tcp(host, _), None) = (info.addr(), secure) {
+            check_plain_text(host, self.allow_plain_text, "Redis", "a rediss:// URL")?;
+        }
+        Ok((info, secure.is_some()))
     }
 }
 

@@ -24,6 +24,7 @@
 mod entry;
 mod key_file;
 mod options;
+mod plain_text;
 mod publisher;
 mod queue;
 mod reader;

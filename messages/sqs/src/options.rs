@@ -17,6 +17,8 @@ const MAX_SECONDS: u64 = 12 * 60 * 60;
 pub struct SqsOptions {
     /// The application's SQS client, which determines the region of the queues and renews its own credentials.
     pub client: Client,
+    /// Whether the client's endpoint may be an `http:` URL of another machine. Default `false`.
+    pub allow_plain_text: bool,
     /// Timeout of a publish, until SQS confirms that it has stored the message. Default 30 s.
     pub confirm_timeout: Duration,
     /// Maximum unacknowledged deliveries. Their total size is limited to 32 MiB. Default 256.
@@ -31,6 +33,7 @@ impl SqsOptions {
     pub fn new(client: Client) -> Self {
         Self {
             client,
+            allow_plain_text: false,
             confirm_timeout: Duration::from_secs(30),
             prefetch: 256,
             redeliver_after: Duration::from_secs(30),
@@ -59,6 +62,7 @@ impl fmt::Debug for SqsOptions {
     /// The client is left out, because its settings are very long.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("SqsOptions")
+            .field("allow_plain_text", &self.allow_plain_text)
             .field("confirm_timeout", &self.confirm_timeout)
             .field("prefetch", &self.prefetch)
             .field("redeliver_after", &self.redeliver_after)

@@ -24,7 +24,7 @@ impl SqsPublisher {
     /// A publisher that looks up a topic's queue when it first publishes to that topic.
     pub fn new(options: SqsOptions) -> Self {
         Self {
-            options,
+            options: options.guarded(),
             queues: Mutex::default(),
         }
     }

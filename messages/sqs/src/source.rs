@@ -35,7 +35,7 @@ pub(crate) struct Source {
 impl Source {
     pub(crate) fn new(options: SqsOptions, topic: &str) -> Self {
         Self {
-            options,
+            options: options.guarded(),
             topic: topic.to_owned(),
             held: Arc::default(),
             queue: OnceCell::new(),

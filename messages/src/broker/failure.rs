@@ -3,11 +3,13 @@
 use crate::{PublishError, SubscribeError};
 
 /// The cause of a failure, classified by whether a retry can succeed.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Failure {
     /// The broker cannot be reached, or cannot execute the call at the moment.
+    #[error("{0}")]
     Unavailable(String),
     /// Retries fail until the settings of the broker or of the caller are changed.
+    #[error("{0}")]
     Refused(String),
 }
 

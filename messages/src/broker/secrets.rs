@@ -1,6 +1,5 @@
 //! Passwords and certificates, read again for each connection, so that a change needs no restart.
 
-use std::net::IpAddr;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -35,11 +34,6 @@ pub async fn password(file: Option<&Path>) -> Result<Option<String>, Failure> {
         ))
     })?;
     Ok(Some(trim_secret(&password).to_owned()))
-}
-
-/// Whether a host is this machine. Other machines cannot read the traffic of its loopback interface.
-pub fn is_local(host: &str) -> bool {
-    host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
 }
 
 /// TLS that checks the broker's certificate and host name. `folder` has the accepted issuers in `ca.crt` (default: those of the operating

@@ -82,12 +82,14 @@ impl Participant {
         manager: Arc<dyn AnyResourceManager>,
     ) -> BoxFuture<'static, Result<Self, StartError>> {
         Box::pin(async move {
+            start.check()?;
             let options = &start.options;
+            let environment = real_environment(options);
             // Checked before the folder is created, which a container without a volume may not allow.
             let path = match JournalLocation::of(options, manager.as_ref())? {
                 JournalLocation::Folder(path) => path,
                 JournalLocation::Database(journal) => {
-                    return assemble(start, real_environment(), Storage::Database(journal), manager).await;
+                    return assemble(start, environment, Storage::Database(journal), manager).await;
                 }
             };
             let folder = path.clone();
@@ -123,7 +125,7 @@ impl Participant {
                 table: Arc::clone(&table) as _,
                 executor: DiskExecutor::Threads,
             };
-            let participant = assemble(start, real_environment(), Storage::Folder(files), manager).await?;
+            let participant = assemble(start, environment, Storage::Folder(files), manager).await?;
             if opened.set_aside.is_some() {
                 let guard = StartGuard::new(&participant.inner.lifecycle);
                 on_blocking_thread(move || table.checkpoint().and_then(|()| backing.rebuilt())).await?;
@@ -187,9 +189,9 @@ impl JournalLocation {
     }
 }
 
-fn real_environment() -> Environment {
+fn real_environment(options: &ParticipantOptions) -> Environment {
     Environment {
-        connector: TcpConnector::shared(),
+        connector: Arc::new(TcpConnector::allow_plain_text(options.allow_plain_text)),
         clock: SystemClock::shared(),
         seed: rand::random(),
         random: rand::random(),

@@ -3,13 +3,14 @@
 use std::sync::Arc;
 
 use tonic::metadata::MetadataMap;
+use tonic::transport::server::TcpConnectInfo;
 use tonic::{Extensions, Request, Response, Status, Streaming};
 use unanimo_core::ParticipantId;
 use unanimo_core::access::{Call, Principal, Role};
 use unanimo_proto::exchange::{Answers, MAX_PENDING, Participants, Responder, answer_later};
 use unanimo_proto::forbidden;
 use unanimo_proto::identity::check_coordinator;
-use unanimo_proto::transport::{MAX_MESSAGE_BYTES, Peer};
+use unanimo_proto::transport::{MAX_MESSAGE_BYTES, Peer, PlainTextRefused};
 use unanimo_proto::v1;
 use unanimo_proto::v1::participant_server::{self, ParticipantServer};
 use unanimo_trace::TraceContext;
@@ -59,7 +60,8 @@ impl Endpoint {
     /// Refuses a caller that may not make the call.
     pub(super) fn check_peer(&self, extensions: &Extensions, callers: AllowedCallers) -> Result<(), Status> {
         if !self.handlers.checks_callers {
-            return Ok(());
+            let checked = check_plain_text_caller(extensions, self.handlers.options.allow_plain_text);
+            return checked.inspect_err(|_| self.handlers.metrics.forbidden(None).increment(1));
         }
         let caller = Peer::of(extensions).and_then(Peer::principal);
         check_caller(&self.handlers.options.name, caller, callers).inspect_err(|_| {
@@ -84,6 +86,20 @@ impl Endpoint {
             metadata,
         )
         .inspect_err(|_| self.handlers.lifecycle.note_other_cluster())
+    }
+}
+
+/// Refuses callers on other machines. The start checks only the advertised address, and the service may listen on more than that.
+fn check_plain_text_caller(extensions: &Extensions, is_allowed: bool) -> Result<(), Status> {
+    let of_own_server = || extensions.get().and_then(TcpConnectInfo::remote_addr);
+    let remote = Peer::of(extensions)
+        .and_then(Peer::remote_addr)
+        .or_else(of_own_server);
+    match remote.map(|remote| remote.ip().to_canonical()) {
+        Some(ip) if !is_allowed && !ip.is_loopback() => Err(forbidden(format!(
+            "this participant has no certificate, and the call came from {ip}: {PlainTextRefused}"
+        ))),
+        Some(_) | None => Ok(()),
     }
 }
 

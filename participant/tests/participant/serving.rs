@@ -98,7 +98,13 @@ async fn a_server_resumes_after_a_restart() {
     }
     client.commit(Peer::commit_request(committed)).await.unwrap();
     // A second participant on the same data is refused while this one runs.
-    let options = ParticipantOptions::new(cluster, "stock".parse().unwrap(), "h:1", ["h:2"], folder.path());
+    let options = ParticipantOptions::new(
+        cluster,
+        "stock".parse().unwrap(),
+        "127.0.0.1:9",
+        ["127.0.0.1:9"],
+        folder.path(),
+    );
     let second = Participant::start(options, Recorder::new()).await.err().unwrap();
     assert!(matches!(second, StartError::Data { .. }), "{second}");
     served.stop.send(()).unwrap();

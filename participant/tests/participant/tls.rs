@@ -8,7 +8,6 @@ use tonic::body::Body;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 use tower::ServiceExt as _;
-use unanimo_client::Client;
 use unanimo_core::{ParticipantId, TransactionId};
 use unanimo_participant::{Credentials, Participant, StartError, StopReason};
 use unanimo_proto::certificate::Certificate;
@@ -18,7 +17,9 @@ use unanimo_proto::{ErrorReason, definite, describe, never_sent};
 
 use crate::authority::{Authority, Validity};
 use crate::idle_client::is_closed_within;
-use crate::support::{FakeCoordinator, Log, Peer, TestMetrics, World, eventually, once, transaction};
+use crate::support::{
+    FakeCoordinator, Log, Peer, Recorder, TestMetrics, World, eventually, once, transaction,
+};
 
 /// Whether the TLS handshake timed out, as may happen on a busy machine.
 fn is_handshake_timeout(error: &Status) -> bool {
@@ -263,19 +264,76 @@ async fn a_participant_in_plain_text_fails_over_to_nodes_that_accept_it() {
 }
 
 #[tokio::test]
-async fn plaintext_to_a_remote_address_logs_a_warning() {
-    const WARNING: &str = "connections are neither encrypted nor authenticated";
-    let (log, _logging) = Log::start();
-    let (near, far) = (World::new(), World::new());
-    let _near = near.try_start(near.options()).await.unwrap();
-    assert_eq!(log.count(WARNING), 0);
-    // `127.1` resolves to loopback, but the check reads only the text and treats it as remote.
-    let mut options = far.options();
-    options.address = "127.1:9".to_owned();
-    let _far = far.try_start(options).await.unwrap();
-    assert_eq!(log.count(WARNING), 1);
-    let _client = Client::connect("test".parse().unwrap(), ["127.1:9"]).unwrap();
-    assert_eq!(log.count(WARNING), 2);
+async fn plain_text_beyond_loopback_has_to_be_allowed() {
+    let (world, folder) = (World::new(), tempfile::tempdir().unwrap());
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let (own, node) = (
+        listener.local_addr().unwrap().to_string(),
+        &world.coordinator.address,
+    );
+    // `127.1` reaches the test's own servers, but the check reads only the text and treats it as another machine.
+    let at = |address: &str, host| address.replace("127.0.0.1", host);
+    let mut options = world.options();
+    options.data = Some(folder.path().join("data"));
+    for (address, node) in [
+        (at(&own, "0.0.0.0"), node.clone()),
+        (at(&own, "127.1"), node.clone()),
+        (own.clone(), at(node, "127.1")),
+    ] {
+        (options.address, options.coordinators) = (address, vec![node]);
+        let refused = Participant::start(options.clone(), Recorder::new())
+            .await
+            .err()
+            .unwrap();
+        assert!(matches!(refused, StartError::PlainText { .. }), "{refused}");
+        assert!(refused.to_string().contains("allow_plain_text"), "{refused}");
+        assert!(!folder.path().join("data").exists());
+    }
+    options.allow_plain_text = true;
+    let participant = Participant::start(options, Recorder::new()).await.unwrap();
+    eventually("registered", || participant.statistics().registered).await;
+    participant.shutdown().await;
+}
+
+#[tokio::test]
+async fn a_participant_on_loopback_refuses_plain_text_from_other_machines() {
+    for (from, is_allowed, is_refused) in [
+        ("192.0.2.1:1", false, true),
+        ("192.0.2.1:1", true, false),
+        ("[::ffff:127.0.0.1]:1", false, false),
+    ] {
+        let world = World::new();
+        let mut options = world.options();
+        options.allow_plain_text = is_allowed;
+        let participant = world.try_start(options).await.unwrap();
+        let mut request = tonic::Request::new(unanimo_proto::v1::CommitRequest::default());
+        request
+            .extensions_mut()
+            .insert(tonic::transport::server::TcpConnectInfo {
+                local_addr: None,
+                remote_addr: Some(from.parse().unwrap()),
+            });
+        // An empty message is refused in any case.
+        let error = ParticipantClient::new(participant.service())
+            .commit(request)
+            .await
+            .unwrap_err();
+        assert_eq!(
+            error.message().contains("allow_plain_text"),
+            is_refused,
+            "{error}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_data_folder_that_only_a_shell_understands_is_refused() {
+    let (world, folder) = (World::new(), tempfile::tempdir().unwrap());
+    let mut options = world.options();
+    options.data = Some(folder.path().join("$HOME"));
+    let refused = Participant::start(options, Recorder::new()).await.err().unwrap();
+    assert!(matches!(refused, StartError::UnexpandedPath(_)), "{refused}");
+    assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 0);
 }
 
 #[tokio::test]

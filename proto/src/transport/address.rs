@@ -1,4 +1,4 @@
-//! The error of connectors for a malformed or unusable address.
+//! Errors about addresses that are malformed, unusable, or not to be used in plain text.
 
 use std::fmt;
 
@@ -32,3 +32,12 @@ impl BadAddress {
         }
     }
 }
+
+/// The refusal of plain text between machines, with both remedies. Nodes, clients, participants and commands share it.
+#[derive(Clone, Copy, Debug, Error)]
+#[error(
+    "plain text beyond loopback is refused. Use certificates (docs/operations/deploy.md), or set allow_plain_text (for commands: \
+     --allow-plain-text). In plain text any program on the network can use and change the cluster, and all applications share their \
+     idempotency keys, so each must give its keys a prefix of its own"
+)]
+pub struct PlainTextRefused;

@@ -10,10 +10,10 @@ use tokio::net::TcpStream;
 use tonic::ConnectError;
 use tonic::transport::{Channel, Endpoint};
 use tower::{BoxError, ServiceExt as _, service_fn};
-use unanimo_core::ParticipantId;
+use unanimo_core::{Address, ParticipantId};
 use unanimo_dial::resolve_host;
 
-use super::{BadAddress, Keepalive};
+use super::{BadAddress, Keepalive, PlainTextRefused};
 
 /// Creates channels to addresses. Injected, so that the same code runs on real sockets and in a simulated network.
 pub trait Connector: Send + Sync + 'static {
@@ -33,6 +33,11 @@ pub trait Connector: Send + Sync + 'static {
         self.channel(address)
     }
 
+    /// Checks, without connecting and outside of a runtime, that this connector may call an address.
+    fn check(&self, _address: &str) -> Result<(), BadAddress> {
+        Ok(())
+    }
+
     /// A counter that rises when certificates may have been renewed. When it rises, a caller should replace its channel with a new one. The
     /// old channel's connection closes after its last call.
     fn renewals(&self) -> u64 {
@@ -46,14 +51,25 @@ pub trait Connector: Send + Sync + 'static {
     }
 }
 
-/// Connects over TCP, in plain text.
+/// Connects over TCP, in plain text. By default it refuses all addresses but loopback.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct TcpConnector {
     /// Keep-alive settings.
     pub keepalive: Keepalive,
+    /// Whether it also connects to other machines, without encryption or authentication. Default `false`.
+    pub allow_plain_text: bool,
 }
 
 impl TcpConnector {
+    /// A connector that also calls other machines, if `is_allowed`. Anyone on the network can then read and forge calls, and all
+    /// applications of a cluster share their idempotency keys.
+    pub fn allow_plain_text(is_allowed: bool) -> Self {
+        Self {
+            allow_plain_text: is_allowed,
+            ..Self::default()
+        }
+    }
+
     /// The default connector as a shared trait object.
     pub fn shared() -> Arc<dyn Connector> {
         Arc::new(Self::default())
@@ -62,6 +78,7 @@ impl TcpConnector {
 
 impl Connector for TcpConnector {
     fn channel(&self, address: &str) -> Result<Channel, BadAddress> {
+        self.check(address)?;
         self.keepalive.endpoint(address).map(plain_channel)
     }
 
@@ -70,7 +87,20 @@ impl Connector for TcpConnector {
         _participant: &ParticipantId,
         address: &str,
     ) -> Result<Channel, BadAddress> {
+        self.check(address)?;
         self.keepalive.participant_endpoint(address).map(plain_channel)
+    }
+
+    fn check(&self, address: &str) -> Result<(), BadAddress> {
+        if self.allow_plain_text {
+            return Ok(());
+        }
+        let parsed = Address::with_bare_ipv6(address).map_err(BadAddress::new)?;
+        // A connection to an unspecified address reaches this machine.
+        match parsed.is_loopback() || parsed.is_unspecified() {
+            true => Ok(()),
+            false => Err(BadAddress::unusable(address, PlainTextRefused)),
+        }
     }
 
     fn to_shared(&self) -> Option<Arc<dyn Connector>> {

@@ -19,7 +19,7 @@ mod size;
 mod tls;
 
 pub use accept::Acceptor;
-pub use address::BadAddress;
+pub use address::{BadAddress, PlainTextRefused};
 pub use clock::{Clock, SystemClock};
 pub use connection::Connection;
 pub use connection_slots::refused_connections;

@@ -10,7 +10,7 @@ const NODE: &str = "{node}";
 
 /// The value of `--host`: a DNS name or an IP address, which may contain the node's id.
 #[derive(Clone, Debug)]
-pub struct HostPattern(String);
+pub(super) struct HostPattern(String);
 
 impl HostPattern {
     pub(super) fn parse(text: &str) -> Result<Self, String> {

@@ -102,7 +102,10 @@ async fn a_dead_connection_is_replaced_for_heartbeats_and_votes() {
         interval: DEADLINE * 2,
         ..Keepalive::default()
     };
-    let connector = Arc::new(TcpConnector { keepalive });
+    let connector = Arc::new(TcpConnector {
+        keepalive,
+        ..TcpConnector::default()
+    });
     let interval = Duration::from_millis(100);
     let mut caller = Caller::with(firewall.address.clone(), connector, interval * 5).await;
 

@@ -326,7 +326,7 @@ impl TestCluster {
 
     pub(crate) fn config_with(&self, index: usize, node: usize, data: &Path, cluster: &str) -> Config {
         let mut text = format!(
-            "cluster = \"{cluster}\"\nnode = {node}\nlisten = \"{}\"\ndata = \"{}\"\n",
+            "cluster = \"{cluster}\"\nnode = {node}\nlisten = \"{}\"\ndata = \"{}\"\nallow_plain_text = true\n",
             self.address(index),
             data.display()
         );

@@ -68,3 +68,28 @@ async fn errors_name_the_remedy_and_no_password() {
         assert!(!ended.error.contains("hidden"), "{arguments}: {ended:?}");
     }
 }
+
+#[tokio::test]
+async fn a_relay_refuses_plain_text_beyond_loopback_at_its_start() {
+    // Reserved ports without a server. `127.1` is this machine, but the check reads only the text and treats it as another one.
+    let ports = PortBlock::claim().unwrap();
+    let database = format!("postgres://ann@{}/shop", ports.address(0));
+    for scheme in ["amqp", "redis", "kafka"] {
+        let broker = format!("{scheme}://{}", ports.address(1).replace("127.0.0.1", "127.1"));
+        let relay = [
+            "relay",
+            "--source",
+            "shop",
+            "--broker",
+            &broker,
+            "--allow-plain-text",
+        ];
+        let refused = run(&database, &relay[..5]).await;
+        assert!(refused.error.contains("--allow-plain-text"), "{refused:?}");
+        let allowed = run(&database, &relay).await;
+        assert!(
+            allowed.error.contains("cannot connect to PostgreSQL"),
+            "{allowed:?}"
+        );
+    }
+}

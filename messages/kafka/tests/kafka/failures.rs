@@ -240,3 +240,24 @@ async fn messages_that_were_removed_unread_are_reported() {
     assert_eq!(number(&receive(&mut second).await), 2);
     assert_eq!(log::lines(&["messages lost", name]), 1);
 }
+
+#[tokio::test]
+async fn plain_text_beyond_loopback_has_to_be_allowed() {
+    let broker = FakeBroker::start().await.unwrap();
+    broker.create_topic("remote", 1);
+    // `127.1` reaches the test's own server, but the check reads only the text and treats it as another machine.
+    let mut remote = KafkaOptions::new(broker.bootstrap_servers().replace("127.0.0.1", "127.1"));
+    remote.tls = false;
+    let (sent, expected) = (message("remote", "a", 1), "set allow_plain_text");
+    // The message is not at fault, so it waits in the outbox.
+    assert_failure(
+        refusal(&KafkaPublisher::new(remote.clone()), &sent).await,
+        (false, expected),
+    );
+    assert_failure(
+        refused_subscription(remote.clone(), "remote").await,
+        (true, expected),
+    );
+    remote.allow_plain_text = true;
+    publish(&KafkaPublisher::new(remote), &sent).await;
+}

@@ -363,3 +363,22 @@ async fn a_subject_that_drops_messages_is_reported() {
         );
     }
 }
+
+#[tokio::test]
+async fn plain_text_beyond_loopback_has_to_be_allowed() {
+    create_stream(&SERVER.url(), "remote", Config::default()).await;
+    // `127.1` reaches the test's own server, but the check reads only the text and treats it as another machine.
+    let mut remote = options(&SERVER.url().replace("127.0.0.1", "127.1"));
+    let (sent, expected) = (message("remote", "a", 1), "set allow_plain_text");
+    // The message is not at fault, so it waits in the outbox.
+    assert_failure(
+        refusal(&NatsPublisher::new(remote.clone()), &sent).await,
+        (false, expected),
+    );
+    assert_failure(
+        subscription_refusal(NatsSubscriber::new(remote.clone(), "remote", "billing")).await,
+        (false, expected),
+    );
+    remote.allow_plain_text = true;
+    publish(&NatsPublisher::new(remote), &sent).await;
+}

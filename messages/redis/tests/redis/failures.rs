@@ -380,3 +380,21 @@ async fn a_cancelled_publish_is_retried_on_a_new_connection() {
     }
     timeout(TIMEOUT, publish_on_new_connection()).await.unwrap();
 }
+
+#[tokio::test]
+async fn plain_text_beyond_loopback_has_to_be_allowed() {
+    // `127.1` reaches the test's own server, but the check reads only the text and treats it as another machine.
+    let mut remote = options(&SERVER.url().replace("127.0.0.1", "127.1"));
+    let (sent, expected) = (message("remote", "a", 1), "set allow_plain_text");
+    // The message is not at fault, so it waits in the outbox.
+    assert_failure(
+        refusal(&RedisPublisher::new(remote.clone()), &sent).await,
+        (false, expected),
+    );
+    assert_failure(
+        refused_subscription(remote.clone(), "remote").await,
+        (true, expected),
+    );
+    remote.allow_plain_text = true;
+    publish(&RedisPublisher::new(remote), &sent).await;
+}

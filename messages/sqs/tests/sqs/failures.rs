@@ -220,3 +220,22 @@ async fn an_unreadable_message_is_delivered_as_such() {
         .unwrap();
     assert_eq!(number(&receive(&mut subscriber).await), 2);
 }
+
+#[tokio::test]
+async fn plain_text_beyond_loopback_has_to_be_allowed() {
+    create_queue("remote", &[]).await;
+    // `127.1` reaches the test's own server, but the check reads only the text and treats it as another machine.
+    let mut remote = options(&SERVER.address().replace("127.0.0.1", "127.1"));
+    let (sent, expected) = (message("remote", "a", 1), "set allow_plain_text");
+    // The message is not at fault, so it waits in the outbox.
+    assert_failure(
+        refusal(&SqsPublisher::new(remote.clone()), &sent).await,
+        (false, expected),
+    );
+    assert_failure(
+        refused_subscription(remote.clone(), "remote").await,
+        (false, expected),
+    );
+    remote.allow_plain_text = true;
+    crate::outcomes::publish(&SqsPublisher::new(remote), &sent).await;
+}

@@ -17,7 +17,7 @@ use super::handshake::{HandshakeError, connect};
 use super::socket::Socket;
 use super::tls_servers::TlsServers;
 use crate::transport::connector::connect_tcp;
-use crate::transport::{BadAddress, Connector, Keepalive};
+use crate::transport::{BadAddress, Connector, Keepalive, TcpConnector};
 
 /// Handshake timeout, equal to the time in which keep-alive detects a dead connection. Without it a call to a suspended server would hang,
 /// because the kernel still accepts connections.
@@ -42,7 +42,8 @@ pub enum PlainText {
 pub struct TlsConnector {
     keepalive: Keepalive,
     credentials: Credentials,
-    plain_text: PlainText,
+    /// Decides which servers without TLS are called in plain text. None refuses all.
+    fallback: Option<TcpConnector>,
     with_tls: Arc<TlsServers>,
     created: Instant,
 }
@@ -55,10 +56,17 @@ impl TlsConnector {
         Self {
             keepalive: Keepalive::default(),
             credentials,
-            plain_text,
+            fallback: (plain_text == PlainText::Allowed).then(|| TcpConnector::allow_plain_text(true)),
             with_tls: Arc::default(),
             created: Instant::now(),
         }
+    }
+
+    /// Limits the fallback to plain text, if there is one, to the addresses that this connector accepts.
+    #[must_use]
+    pub fn limit_fallback(self, limit: TcpConnector) -> Self {
+        let fallback = self.fallback.and(Some(limit));
+        Self { fallback, ..self }
     }
 
     fn channel_to(&self, endpoint: Endpoint, expected: Server) -> Channel {
@@ -88,7 +96,7 @@ impl TlsConnector {
             }
             Ok(Err(error))
                 if error.is_plain_text()
-                    && self.plain_text == PlainText::Allowed
+                    && self.fallback.is_some_and(|plain| plain.check(address).is_ok())
                     && !self.with_tls.contains(address, expected) =>
             {
                 tracing::warn!(

@@ -62,6 +62,10 @@ fn the_documented_program_is_the_tested_one() {
             r#"format!("{}:7200", std::env::var("POD_IP")?)"#,
             "environment.address.clone()",
         ),
+        (
+            r#"let options = options.with_credentials(Credentials::open("certificates/orders")?);"#,
+            "",
+        ),
         (r#""demo""#, r#""shop""#),
         (r#""postgres://orders:secret@db.example/shop""#, "environment.url"),
         (r#""0.0.0.0:7200""#, "environment.address"),
