@@ -17,6 +17,7 @@ use crate::ClientOptions;
 use crate::node::{Connection, Node, NodeClient, request_with_deadline};
 use crate::nodes::{CancellationGuard, Nodes};
 use crate::retry_failure::RetryFailure;
+use crate::revocations::Revocations;
 
 /// Upper limit for timeouts, so that adding one to an instant cannot overflow.
 pub(crate) const MAX_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
@@ -33,6 +34,8 @@ const REFUSALS_AT_ONE_ADDRESS: usize = 3;
 pub(crate) struct Attempts {
     pub(crate) nodes: Nodes,
     pub(crate) options: Arc<ClientOptions>,
+    /// None in plain text, and for a participant, which gets the list with its registration.
+    pub(crate) revocations: Option<Arc<Revocations>>,
 }
 
 impl Attempts {
@@ -65,6 +68,9 @@ impl Attempts {
         attempt: impl Fn(Arc<Connection>, Instant) -> F,
     ) -> Result<A, RetryFailure> {
         let mut state = RetryState::start(self, timeout)?;
+        if let Some(revocations) = &self.revocations {
+            revocations.refresh(timeout.min(MAX_TIMEOUT) / 4).await;
+        }
         loop {
             let (index, node) = self.nodes.preferred();
             let until = state.attempt_deadline();

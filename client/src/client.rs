@@ -29,6 +29,7 @@ use crate::new_ids::{NEW_IDS, new_id};
 use crate::node::{Connection, NodeClient};
 use crate::nodes::Nodes;
 use crate::retry_failure::with_commit_caveat;
+use crate::revocations::Revocations;
 use crate::warnings::Warnings;
 use crate::{Answer, CallError, ClientError, ClientOptions, CommitError, SubmitError};
 
@@ -82,7 +83,10 @@ impl Client {
 
     /// A client with these options over this connector, such as a [`TcpConnector`] or a [`TlsConnector`].
     pub fn new(options: ClientOptions, connector: &dyn Connector) -> Result<Self, ClientError> {
-        Self::of_participant(options, connector, IdentityHeader::of(Caller::Cluster))
+        let revocations = Revocations::new(connector, &options.coordinators);
+        let mut client = Self::of_participant(options, connector, IdentityHeader::of(Caller::Cluster))?;
+        client.attempts.revocations = revocations.map(Arc::new);
+        Ok(client)
     }
 
     /// Restricts the client to the cluster with this identity, which `unanimo status` shows. A cluster that was restored or formed anew has
@@ -107,6 +111,7 @@ impl Client {
         let attempts = Attempts {
             nodes,
             options: Arc::clone(&options),
+            revocations: None,
         };
         Ok(Self {
             options,

@@ -57,6 +57,7 @@ mod nodes;
 mod options;
 mod preference;
 mod retry_failure;
+mod revocations;
 mod warnings;
 
 pub use answer::Answer;

@@ -200,6 +200,13 @@ impl Coordinator for ScriptedCoordinator {
         }))
     }
 
+    async fn get_revocations(
+        &self,
+        _: Request<v1::GetRevocationsRequest>,
+    ) -> Result<Response<v1::GetRevocationsReply>, Status> {
+        Ok(Response::new(v1::GetRevocationsReply::default()))
+    }
+
     async fn inquire(&self, _: Request<v1::InquireRequest>) -> Result<Response<v1::InquireReply>, Status> {
         Err(Status::unimplemented(""))
     }

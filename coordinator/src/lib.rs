@@ -33,7 +33,7 @@ pub use cluster::{BootstrapError, PeerError};
 pub use commands::{
     ANY_NODE, BackupError, CertCommand, CertError, ClusterCondition, ClusterOperator, ClusterStatus,
     ConfigCommand, Explanation, MessagesCommand, MessagesError, Operator, OperatorError, RecoveryCommand,
-    TransactionList, TransactionQuery, duration,
+    TransactionList, TransactionQuery, duration, follow_revocations,
 };
 pub use config::{Config, ConfigError, LimitsConfig, RaftConfig, RetentionConfig, TlsConfig};
 pub use node::{

@@ -12,8 +12,8 @@ use std::time::Duration;
 use clap::Parser as _;
 use unanimo_coordinator::{
     BootstrapError, COMMIT, ClusterOperator, Config, LOG_FILTER, LocalPage, LogFormat, LogLines, LogOutput,
-    Operator, RunError, SpanExport, TransactionQuery, VERSION, log_to, run_from, runtime, server_signals,
-    until_terminated,
+    Operator, RunError, SpanExport, TransactionQuery, VERSION, follow_revocations, log_to, run_from, runtime,
+    server_signals, until_terminated,
 };
 use unanimo_core::{error_chain, printable};
 use unanimo_proto::transport::{Connector, TcpConnector, descriptor_limit, raise_descriptor_limit};
@@ -70,26 +70,27 @@ impl Identity {
         }
     }
 
-    fn operator(&self, node: &str) -> Result<Operator, Box<dyn std::error::Error>> {
-        Ok(Operator::over(&*self.connector()?, node)?)
+    async fn operator(&self, node: &str) -> Result<Operator, Box<dyn std::error::Error>> {
+        Ok(Operator::over(&*self.connector(&[node.to_owned()]).await?, node)?)
     }
 
     /// A client for the cluster that this node belongs to.
-    fn cluster(&self, node: String) -> Result<ClusterOperator, Box<dyn std::error::Error>> {
-        self.cluster_of(vec![node])
+    async fn cluster(&self, node: String) -> Result<ClusterOperator, Box<dyn std::error::Error>> {
+        self.cluster_of(vec![node]).await
     }
 
     /// A client for the cluster that these nodes belong to.
-    fn cluster_of(&self, nodes: Vec<String>) -> Result<ClusterOperator, Box<dyn std::error::Error>> {
-        Ok(ClusterOperator::new(self.connector()?, nodes))
+    async fn cluster_of(&self, nodes: Vec<String>) -> Result<ClusterOperator, Box<dyn std::error::Error>> {
+        Ok(ClusterOperator::new(self.connector(&nodes).await?, nodes))
     }
 
     /// The leader of the cluster that this node belongs to.
     async fn leader(&self, node: String) -> Result<Operator, Box<dyn std::error::Error>> {
-        Ok(self.cluster(node)?.leader().await?)
+        Ok(self.cluster(node).await?.leader().await?)
     }
 
-    fn connector(&self) -> Result<Arc<dyn Connector>, Box<dyn std::error::Error>> {
+    /// A connector for calls to the cluster of these nodes.
+    async fn connector(&self, nodes: &[String]) -> Result<Arc<dyn Connector>, Box<dyn std::error::Error>> {
         let Some(folder) = &self.certificates else {
             return match self.roles {
                 None => Ok(Arc::new(TcpConnector::allow_plain_text(self.allow_plain_text))),
@@ -97,7 +98,9 @@ impl Identity {
             };
         };
         let roles = self.roles.as_deref().map(Config::load_roles).transpose()?;
-        Ok(Operator::connector(folder, roles)?)
+        let connector = Operator::connector(folder, roles)?;
+        follow_revocations(&connector, nodes).await;
+        Ok(connector)
     }
 }
 
@@ -163,24 +166,24 @@ async fn execute(
                     node,
                 },
         } => {
-            let cluster = identity.cluster(node)?;
+            let cluster = identity.cluster(node).await?;
             print(&cluster.revoke_certificate(&certificate, undo).await?)?;
         }
-        Command::Status { node: Some(node), .. } => print(&identity.operator(&node)?.status().await?)?,
+        Command::Status { node: Some(node), .. } => print(&identity.operator(&node).await?.status().await?)?,
         Command::Status { nodes, json, .. } => {
-            let status = identity.cluster_of(nodes)?.status().await?;
+            let status = identity.cluster_of(nodes).await?.status().await?;
             print(&if json { status.json() } else { status.text() })?;
             return Ok(status.condition().exit_code().into());
         }
         Command::Page { nodes, port } => {
-            let page = LocalPage::bind(identity.connector()?, nodes, port).await?;
+            let page = LocalPage::bind(identity.connector(&nodes).await?, nodes, port).await?;
             let ended = until_terminated()?;
             print(&format!("{} shows the cluster until Ctrl-C\n", page.url()))?;
             page.serve(ended).await;
         }
         Command::Transactions(arguments) => return list_transactions(&identity, arguments).await,
         Command::Why { id, node, json } => {
-            let explanation = identity.cluster(node)?.why(id).await?;
+            let explanation = identity.cluster(node).await?.why(id).await?;
             print(&if json {
                 explanation.json()
             } else {
@@ -188,22 +191,31 @@ async fn execute(
             })?;
         }
         Command::Abort { id, reason, node } => {
-            print(&identity.cluster(node)?.abort(id, reason).await?)?;
+            print(&identity.cluster(node).await?.abort(id, reason).await?)?;
         }
         Command::Settle {
             id,
             participant,
             reason,
             node,
-        } => print(&identity.cluster(node)?.settle(id, participant, reason).await?)?,
-        Command::Audit { node, json } => print(&identity.operator(&node)?.audit_trail(json).await?)?,
+        } => print(
+            &identity
+                .cluster(node)
+                .await?
+                .settle(id, participant, reason)
+                .await?,
+        )?,
+        Command::Audit { node, json } => print(&identity.operator(&node).await?.audit_trail(json).await?)?,
         Command::TransferLeader { node, to } => identity.leader(node).await?.transfer_leader(to).await?,
         Command::AddNode { node, id, address } => identity.leader(node).await?.add_node(id, address).await?,
         Command::RemoveNode { node, id } => identity.leader(node).await?.remove_node(id).await?,
-        Command::Recovery(command) => print(&command.run(identity.connector()?).await?)?,
+        Command::Recovery(command) => {
+            let connector = identity.connector(command.node().cloned().as_slice()).await?;
+            print(&command.run(connector).await?)?;
+        }
         Command::Upgrade {
             command: Upgrade::Status { node },
-        } => print(&identity.cluster(node)?.upgrade_status().await?)?,
+        } => print(&identity.cluster(node).await?.upgrade_status().await?)?,
         Command::Upgrade {
             command: Upgrade::Finish { node },
         } => print(&format!(
@@ -228,7 +240,7 @@ async fn execute(
                 None => leader.remove_participant(name).await?,
             }
         }
-        Command::Snapshot { node } => identity.operator(&node)?.snapshot().await?,
+        Command::Snapshot { node } => identity.operator(&node).await?.snapshot().await?,
         Command::Messages(command) => return Err(command.run(identity.allow_plain_text).into()),
     }
     Ok(ExitCode::SUCCESS)
@@ -265,7 +277,7 @@ async fn list_transactions(
         limit,
         json,
     } = arguments;
-    let cluster = identity.cluster(node)?;
+    let cluster = identity.cluster(node).await?;
     let list = if decided {
         cluster.decided_transactions(participant, since, limit).await?
     } else {

@@ -10,6 +10,7 @@ pub mod exchange;
 pub mod identity;
 #[doc(hidden)]
 pub mod misdirection;
+pub mod revocations;
 pub mod storage;
 pub mod transport;
 

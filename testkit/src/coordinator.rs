@@ -50,6 +50,13 @@ fn reject_unimplemented<T>() -> Result<Response<T>, Status> {
 impl Coordinator for UndecidedCoordinator {
     type ExchangeStream = Answers<Initiators>;
 
+    async fn get_revocations(
+        &self,
+        _: Request<v1::GetRevocationsRequest>,
+    ) -> Result<Response<v1::GetRevocationsReply>, Status> {
+        Ok(Response::new(v1::GetRevocationsReply::default()))
+    }
+
     async fn inquire(
         &self,
         request: Request<v1::InquireRequest>,

@@ -10,6 +10,7 @@ mod messages;
 mod operator;
 mod paths;
 mod recovery;
+mod revocations;
 mod status_text;
 
 pub use cert::{CertCommand, CertError};
@@ -22,6 +23,7 @@ pub use durations::duration;
 pub use messages::{MessagesCommand, MessagesError};
 pub use operator::{Operator, OperatorError};
 pub use recovery::{BackupError, RecoveryCommand};
+pub use revocations::follow_revocations;
 
 /// The first node of the sample configurations, to which commands go by default.
 pub const ANY_NODE: &str = "127.0.0.1:7101";

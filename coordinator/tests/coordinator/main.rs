@@ -47,6 +47,7 @@ mod recovery;
 mod reflection;
 mod registrations;
 mod retention;
+mod revoked_nodes;
 mod roles;
 mod secrets;
 mod settings;

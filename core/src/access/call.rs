@@ -37,6 +37,8 @@ calls! {
     Exchange "/unanimo.v1.Coordinator/Exchange",
     /// Asks for an outcome.
     GetOutcome "/unanimo.v1.Coordinator/GetOutcome",
+    /// Asks for the revoked certificates.
+    GetRevocations "/unanimo.v1.Coordinator/GetRevocations",
     /// Registers a participant.
     Register "/unanimo.v1.Coordinator/Register",
     /// Asks for the decisions of branches in doubt.

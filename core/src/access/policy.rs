@@ -54,6 +54,8 @@ impl Call {
             Self::Submit | Self::Commit | Self::Abort | Self::Exchange => [Never, Never, Own, Never],
             Self::Begin => [Never, Never, Always, Never],
             Self::GetOutcome => [Never, Never, Always, Always],
+            // `unanimo status` also runs with the certificate of a node.
+            Self::GetRevocations => [Always, Never, Always, Always],
             Self::Register | Self::Inquire => [Never, Own, Never, Never],
             // Nodes make these calls to read each other's clocks, to find the leader, and to collect the data of the web page.
             Self::GetStatus | Self::GetTransactions => [Always, Never, Never, Always],
@@ -218,13 +220,14 @@ mod tests {
     }
 
     /// Each call with the roles that may make it. `~` stands for `Access::Own`.
-    const CALLERS: [(Call, &str); 30] = [
+    const CALLERS: [(Call, &str); 31] = [
         (Call::Submit, "~client"),
         (Call::Begin, "client"),
         (Call::Commit, "~client"),
         (Call::Abort, "~client"),
         (Call::Exchange, "~client"),
         (Call::GetOutcome, "client operator"),
+        (Call::GetRevocations, "node client operator"),
         (Call::Register, "~participant"),
         (Call::Inquire, "~participant"),
         (Call::GetStatus, "node operator"),

@@ -13,7 +13,7 @@ use tower::{BoxError, ServiceExt as _, service_fn};
 use unanimo_core::{Address, ParticipantId};
 use unanimo_dial::resolve_host;
 
-use super::{BadAddress, Keepalive, PlainTextRefused};
+use super::{BadAddress, Credentials, Keepalive, PlainTextRefused};
 
 /// Creates channels to addresses. Injected, so that the same code runs on real sockets and in a simulated network.
 pub trait Connector: Send + Sync + 'static {
@@ -36,6 +36,11 @@ pub trait Connector: Send + Sync + 'static {
     /// Checks, without connecting and outside of a runtime, that this connector may call an address.
     fn check(&self, _address: &str) -> Result<(), BadAddress> {
         Ok(())
+    }
+
+    /// The credentials with which this connector checks servers. None in plain text.
+    fn credentials(&self) -> Option<&Credentials> {
+        None
     }
 
     /// A counter that rises when certificates may have been renewed. When it rises, a caller should replace its channel with a new one. The

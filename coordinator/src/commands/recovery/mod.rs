@@ -97,6 +97,14 @@ pub enum OperatorDecision {
 }
 
 impl RecoveryCommand {
+    /// The node that the command calls, if it calls one.
+    pub fn node(&self) -> Option<&String> {
+        match self {
+            Self::Backup(BackupArguments { node, task: None, .. }) | Self::Resolve { node, .. } => Some(node),
+            Self::Backup(_) | Self::Restore { .. } | Self::Recover { .. } => None,
+        }
+    }
+
     /// Carries out the command, and returns its report. `connector` is for calls to a running cluster.
     ///
     /// # Errors

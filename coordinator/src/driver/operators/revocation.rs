@@ -62,6 +62,13 @@ impl Driver {
         self.shared.replica.is_revoked(serial)
     }
 
+    /// The addresses of all nodes. None if this node has not joined a cluster, and so knows nothing about revocations either.
+    pub(crate) fn member_addresses(&self) -> Option<Vec<String>> {
+        let replica = &self.shared.replica;
+        let nodes = replica.is_formed().then(|| replica.status().nodes)?;
+        Some(nodes.into_iter().map(|node| node.address).collect())
+    }
+
     /// The revoked certificates as of this node's last applied entry.
     pub(crate) fn revoked_certificates(&self) -> BTreeSet<SerialNumber> {
         self.shared.replica.revoked().into_keys().collect()

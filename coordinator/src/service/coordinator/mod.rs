@@ -293,6 +293,16 @@ impl Coordinator for CoordinatorService {
         .await
     }
 
+    async fn get_revocations(
+        &self,
+        _: Request<v1::GetRevocationsRequest>,
+    ) -> GrpcResult<v1::GetRevocationsReply> {
+        let nodes = self.driver.member_addresses().ok_or(DriverError::NotLeader)?;
+        let revoked = self.driver.revoked_certificates();
+        let revoked = revoked.iter().map(ToString::to_string).collect();
+        Ok(Response::new(v1::GetRevocationsReply { revoked, nodes }))
+    }
+
     async fn inquire(&self, request: Request<v1::InquireRequest>) -> GrpcResult<v1::InquireReply> {
         let is_forwarded = is_forwarded(request.metadata());
         let reply = counted(Call::Inquire, request, async |request| {

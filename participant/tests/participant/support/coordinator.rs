@@ -235,6 +235,13 @@ impl CoordinatorService {
 impl Coordinator for CoordinatorService {
     type ExchangeStream = Answers<Initiators>;
 
+    async fn get_revocations(
+        &self,
+        _: Request<v1::GetRevocationsRequest>,
+    ) -> Result<Response<v1::GetRevocationsReply>, Status> {
+        Ok(Response::new(v1::GetRevocationsReply::default()))
+    }
+
     async fn inquire(
         &self,
         request: Request<v1::InquireRequest>,

@@ -141,6 +141,10 @@ impl Connector for TlsConnector {
         Ok(self.channel_to(endpoint, Server::Participant(participant.clone())))
     }
 
+    fn credentials(&self) -> Option<&Credentials> {
+        Some(&self.credentials)
+    }
+
     fn renewals(&self) -> u64 {
         self.credentials.reloads() + self.created.elapsed().as_secs() / RENEWAL_INTERVAL.as_secs()
     }

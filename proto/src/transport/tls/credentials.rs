@@ -161,6 +161,11 @@ impl Credentials {
         }
     }
 
+    /// The serial numbers that this process refuses.
+    pub fn revoked(&self) -> BTreeSet<SerialNumber> {
+        self.shared.revoked.get()
+    }
+
     /// Number of successful reloads. While operators replace the authority, each step is complete once every process has counted a reload.
     pub fn reloads(&self) -> u64 {
         self.shared.reloads.load(Ordering::Acquire)

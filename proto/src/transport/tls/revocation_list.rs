@@ -19,6 +19,13 @@ impl RevocationList {
         serials.contains(certificate.serial())
     }
 
+    pub(super) fn get(&self) -> BTreeSet<SerialNumber> {
+        self.serials
+            .read()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone()
+    }
+
     /// Returns whether the list has changed.
     pub(super) fn replace(&self, serials: BTreeSet<SerialNumber>) -> bool {
         if *self.serials.read().unwrap_or_else(PoisonError::into_inner) == serials {
