@@ -39,7 +39,7 @@ pub(crate) use binding::{Lookup, look_up};
 pub use command::{Change, Command, CommandResult, Proposal};
 pub use horizon::Horizon;
 pub use identity::{ClusterIdentity, IdentityError, Predecessors};
-pub use key_slot::{Binding, KeySlot};
+pub use key_slot::{Binding, HolderId, KeySlot};
 pub use record::{DecisionRecord, Witness};
 pub use registration::{Addresses, Registration, RegistryEntry};
 pub use revocation::{MAX_REVOKED, Revocation, may_revoke, revoked_until};

@@ -86,6 +86,7 @@ fn binding(number: u8, request: u8) -> Binding {
         transaction: transaction(number),
         request_hash: hash(request),
         owner: None,
+        holder: None,
         others: BTreeSet::new(),
     }
 }
@@ -527,6 +528,40 @@ fn clients_and_keys_with_similar_names_share_no_binding() {
 }
 
 #[test]
+fn the_holder_of_a_certificate_binds_a_key_once_under_any_name() {
+    // Returns the transaction that the key is bound to.
+    let bound = |table: &mut DecisionTable, name: &str, holder: u8, number: u8| {
+        let binding = Binding {
+            holder: Some(unanimo_core::table::HolderId([holder; 16])),
+            ..owned(name, number, 0)
+        };
+        let key = IdempotencyKey::new("k").unwrap();
+        try_bind(table, &Command::Bind { key, binding }).transaction
+    };
+    let mut table = applied(&DecisionTable::new(), &[at_level(Level::KEY_HOLDERS)]);
+    // The first holder has the shared slot, and the second one a slot of its own.
+    assert_eq!(bound(&mut table, "a", 1, 1), transaction(1));
+    assert_eq!(bound(&mut table, "b", 2, 2), transaction(2));
+    assert_eq!(bound(&mut table, "a2", 1, 3), transaction(1));
+    assert_eq!(bound(&mut table, "b2", 2, 3), transaction(2));
+    // Several holders may still share a name.
+    assert_eq!(bound(&mut table, "b", 3, 3), transaction(2));
+    // The first transaction is closed, and then its key is released.
+    table.apply(&Command::Advance(closing_below(2)));
+    assert_eq!(bound(&mut table, "b2", 2, 3), transaction(2));
+    let keys = vec![(slot("k", None), transaction(1))];
+    table.apply(&Command::Release { keys });
+    assert_eq!(bound(&mut table, "b2", 2, 3), transaction(2));
+    assert_eq!(bound(&mut table, "a2", 1, 3), transaction(3));
+
+    // Nodes of an earlier version know no holders, and all tables must agree.
+    let mut earlier = applied(&DecisionTable::new(), &[at_level(Level::RECOVERY)]);
+    assert_eq!(bound(&mut earlier, "a", 1, 1), transaction(1));
+    assert_eq!(earlier.binding(&slot("k", None)), Ok(Some(owned("a", 1, 0))));
+    assert_eq!(bound(&mut earlier, "a2", 1, 2), transaction(2));
+}
+
+#[test]
 fn ownership_is_ignored_below_its_level() {
     let revoked_by = |by: Option<&str>| Command::Revoke {
         serial: "07".parse().unwrap(),
@@ -610,6 +645,7 @@ fn the_retention_window_of_a_decision_counts_from_its_record_and_not_from_its_id
             transaction: id,
             request_hash: hash(0),
             owner: None,
+            holder: None,
             others: BTreeSet::new(),
         };
         let bind = Command::Bind {

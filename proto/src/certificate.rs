@@ -10,8 +10,10 @@ use std::time::SystemTime;
 
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
+use sha2::{Digest as _, Sha256};
 use thiserror::Error;
 use unanimo_core::normalize_pem;
+use unanimo_core::table::HolderId;
 use x509_cert::der::{Decode as _, Encode as _};
 use x509_cert::ext::pkix::SubjectAltName;
 use x509_cert::ext::pkix::name::GeneralName;
@@ -28,6 +30,26 @@ pub struct Certificate {
     valid_from: SystemTime,
     expires: SystemTime,
     public_key: Vec<u8>,
+}
+
+/// The names of a certificate on which its role depends.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct HolderNames {
+    /// As [`Certificate::subject`] spells it.
+    pub subject: String,
+    /// The only URI. Empty if the certificate has none, or several.
+    pub uri: String,
+}
+
+impl HolderNames {
+    /// The hash that the cluster stores with idempotency keys, so it must never change.
+    pub fn id(&self) -> HolderId {
+        let mut hash = Sha256::new();
+        hash.update(Sha256::digest(&self.subject));
+        hash.update(Sha256::digest(&self.uri));
+        let hash = hash.finalize();
+        HolderId(std::array::from_fn(|index| hash[index]))
+    }
 }
 
 /// The input is not a certificate.
@@ -84,6 +106,17 @@ impl Certificate {
     /// The URIs among the alternative names.
     pub fn uris(&self) -> &[String] {
         &self.uris
+    }
+
+    /// The names on which the role depends.
+    pub fn holder(&self) -> HolderNames {
+        HolderNames {
+            subject: self.subject.clone(),
+            uri: match self.uris.as_slice() {
+                [uri] => uri.clone(),
+                _ => String::new(),
+            },
+        }
     }
 
     /// The DNS names and IP addresses among the alternative names.

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use prost::Message as _;
 use thiserror::Error;
 use unanimo_core::table::{
-    Addresses, Binding, Command, DecisionRecord, Horizon, KeySlot, Proposal, RegistryEntry, Witness,
+    Addresses, Binding, Command, DecisionRecord, HolderId, Horizon, KeySlot, Proposal, RegistryEntry, Witness,
 };
 
 use unanimo_core::{
@@ -214,11 +214,27 @@ fn client_from_disk(client: &str) -> Result<Option<ClientId>, MalformedMessage> 
     }
 }
 
+fn holder_from_disk(bytes: &[u8]) -> Result<Option<HolderId>, MalformedMessage> {
+    match bytes.try_into() {
+        Ok(holder) => Ok(Some(HolderId(holder))),
+        Err(_) if bytes.is_empty() => Ok(None),
+        Err(_) => Err(MalformedMessage::WrongLength {
+            field: "holder",
+            expected: 16,
+            found: bytes.len(),
+        }),
+    }
+}
+
 fn binding_to_disk(binding: &Binding) -> disk::Binding {
     disk::Binding {
         transaction: transaction_to_disk(binding.transaction),
         request_hash: hash_to_wire(binding.request_hash),
         owner: client_to_disk(binding.owner.as_ref()),
+        holder: binding
+            .holder
+            .map(|holder| holder.0.to_vec().into())
+            .unwrap_or_default(),
         others: binding.others.iter().map(ToString::to_string).collect(),
     }
 }
@@ -228,6 +244,7 @@ fn binding_from_disk(binding: &disk::Binding) -> Result<Binding, MalformedMessag
         transaction: transaction_from_disk(&binding.transaction)?,
         request_hash: hash_from_wire(&binding.request_hash)?,
         owner: client_from_disk(&binding.owner)?,
+        holder: holder_from_disk(&binding.holder)?,
         others: binding
             .others
             .iter()

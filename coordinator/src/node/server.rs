@@ -108,7 +108,7 @@ impl Services<'_> {
         for path in NodePage::PATHS {
             routes = routes.route_service(path, page.clone());
         }
-        let access = AccessLayer::new(&self.config.tls, driver.clone());
+        let access = AccessLayer::new(self.config, driver.clone());
         Ok(routes.layer(access).into())
     }
 }

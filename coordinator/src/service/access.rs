@@ -5,7 +5,7 @@
 //!
 //! A follower adds the caller's principal to the calls that it forwards. Only nodes may name another caller.
 
-use std::sync::Once;
+use std::sync::{Arc, Once};
 use std::task::{Context, Poll};
 
 use futures::future::{Either, Ready, ready};
@@ -15,13 +15,16 @@ use tonic::metadata::MetadataMap;
 use tonic::{Extensions, Status};
 use tower::{Layer, Service};
 use unanimo_core::access::{Call, Forbidden, Principal, Role, RoleKind};
+use unanimo_core::table::HolderId;
 use unanimo_core::{ClientId, ParticipantId};
+use unanimo_proto::certificate::{HolderNames, RoleTable};
 use unanimo_proto::transport::{Peer, PlainText};
 use unanimo_proto::{forbidden, tls_required};
 
+use super::holder::{forwarded_holder, rename, set_holder};
 use super::origin::{FORWARDED, ORIGIN};
 use super::status::no_leader;
-use crate::config::TlsConfig;
+use crate::config::Config;
 use crate::driver::{CommandFailure, Driver};
 use crate::metrics;
 
@@ -36,24 +39,28 @@ const FORWARDED_SERVICE: &str = "/unanimo.v1.Coordinator/";
 #[derive(Clone)]
 pub(crate) struct AccessLayer {
     plain_text: PlainText,
+    roles: Arc<RoleTable>,
     driver: Driver,
 }
 
 impl AccessLayer {
-    pub(crate) fn new(tls: &TlsConfig, driver: Driver) -> Self {
-        let plain_text = tls.plain_text();
-        Self { plain_text, driver }
+    pub(crate) fn new(config: &Config, driver: Driver) -> Self {
+        Self {
+            plain_text: config.tls.plain_text(),
+            roles: Arc::new(config.roles.clone()),
+            driver,
+        }
     }
 
     fn admit<Q>(&self, request: &mut Request<Q>) -> Result<(), Status> {
         // Only connections of a simulated network have no peer.
-        let Some(peer) = Peer::of(request.extensions()).cloned() else {
+        let Some(mut peer) = Peer::of(request.extensions()).cloned() else {
             return Ok(());
         };
         let call = Call::of_path(request.uri().path());
         let caller_serial = request.headers_mut().remove(CALLER_SERIAL);
         let may_be_forwarded = request.uri().path().starts_with(FORWARDED_SERVICE);
-        let principal = caller(&peer, may_be_forwarded, request.headers_mut())?;
+        let mut principal = caller(&peer, may_be_forwarded, request.headers_mut())?;
         let is_revoked = |serial: &str| self.driver.is_revoked(serial);
         let mut has_revoked_serial = peer.serial().is_some_and(is_revoked);
         if request.headers().contains_key(FORWARDED) {
@@ -65,6 +72,14 @@ impl AccessLayer {
             // Checks the original caller's certificate again, because the forwarding node may not have applied the revocation yet.
             let serial = caller_serial.as_ref().and_then(|serial| serial.to_str().ok());
             has_revoked_serial = serial.is_some_and(is_revoked);
+            // The holder of the connection is the forwarding node, which must not stand for its callers.
+            let holder = principal
+                .as_ref()
+                .and_then(|_| forwarded_holder(request.headers()));
+            if let Some(holder) = &holder {
+                principal = principal.map(|caller| rename(caller, holder, &self.roles));
+            }
+            peer = peer.with_holder(holder.map(Arc::new));
         }
         // The open connections of a revoked certificate are closed asynchronously. Until they are, this check refuses their calls.
         if has_revoked_serial {
@@ -171,6 +186,11 @@ pub(super) fn client(extensions: &Extensions) -> Option<&ClientId> {
     }
 }
 
+/// The holder of the caller's certificate. None in plain text.
+pub(super) fn holder(extensions: &Extensions) -> Option<HolderId> {
+    Peer::of(extensions)?.holder().map(HolderNames::id)
+}
+
 /// The caller for the audit trail.
 pub(super) fn caller_name(extensions: &Extensions) -> String {
     name(principal(extensions))
@@ -191,13 +211,16 @@ fn name(caller: Option<&Principal>) -> String {
     caller.map_or("plain text".to_owned(), |caller| caller.role().to_string())
 }
 
-/// Adds the original caller's principal and certificate serial number to a forwarded call.
+/// Adds the original caller's principal, and the names and the serial number of its certificate, to a forwarded call.
 pub(super) fn set_caller(metadata: &mut MetadataMap, extensions: &Extensions) -> Result<(), Status> {
     if let Some(principal) = principal(extensions) {
         let named = principal.to_string().parse();
         let named =
             named.map_err(|_| Status::internal("the caller's principal is not a valid metadata value"))?;
         metadata.insert(CALLER, named);
+    }
+    if let Some(holder) = Peer::of(extensions).and_then(Peer::holder) {
+        set_holder(metadata, holder);
     }
     let serial = Peer::of(extensions).and_then(Peer::serial);
     if let Some(serial) = serial.and_then(|serial| serial.parse().ok()) {

@@ -5,6 +5,7 @@ mod admin;
 mod coordinator;
 mod forward;
 mod health;
+mod holder;
 mod identity;
 mod origin;
 mod rate_limit;

@@ -1,16 +1,17 @@
 //! A cluster with TLS: the permissions of each role, including forwarded calls, and the migration from plain text.
 
 use std::path::Path;
+use std::sync::Arc;
 
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
-use unanimo_coordinator::{Config, RunError, run};
+use unanimo_coordinator::{ClusterCondition, ClusterOperator, Config, RunError, run};
 use unanimo_core::Decision;
-use unanimo_proto::transport::{Connector as _, Credentials, TcpConnector, TlsConnector};
+use unanimo_proto::transport::{Connector as _, Credentials, PlainText, TcpConnector, TlsConnector};
 use unanimo_proto::v1::{self, admin_client::AdminClient, coordinator_client::CoordinatorClient};
 use unanimo_proto::{Outcome, definite, never_sent};
 
-use crate::authority::Authority;
+use crate::authority::{Authority, Validity};
 use crate::cluster::{
     TestCluster, TestParticipant, eventually, new_transaction, registration, submit_request, until_known,
 };
@@ -236,4 +237,77 @@ async fn a_node_with_a_foreign_certificate_does_not_start() {
         assert!(matches!(error, RunError::OtherCertificate { .. }), "{error}");
         assert!(error.to_string().contains(role), "{error}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_key_takes_effect_once_although_the_roles_of_the_nodes_differ() {
+    let authority = Authority::new("authority");
+    let mut cluster = TestCluster::start_with_tls(&authority).await;
+    let operator = authority.connector("operator/alice");
+    let admins = connections(&cluster, &operator).await;
+    let operator = ClusterOperator::new(Arc::new(operator), vec![cluster.address(0)]);
+    assert!(!operator.status().await.unwrap().text().contains("[[roles]]"));
+    // Each node has its own name for the two certificates of billing.
+    for index in 0..3 {
+        let billing = format!("billing-{index}");
+        let entries =
+            [("east", billing.as_str()), ("west", &billing), ("shop", "shop")].map(|(uri, name)| {
+                format!("[[roles]]\nuri = 'spiffe://corp/{uri}'\nrole = 'client'\nname = '{name}'\n")
+            });
+        cluster.configure(&entries.concat());
+        cluster.stop_node(index).await;
+        cluster.start_node(index);
+    }
+    let credentials = Credentials::open(authority.folder("participant/bank")).unwrap();
+    let bank = TestParticipant::with_certificate("bank", credentials).await;
+    let registrar = connections(&cluster, &authority.connector("participant/bank")).await;
+    register(&registrar[0], "bank", bank.address()).await.unwrap();
+    let client = async |name: &str| {
+        let uri = format!("spiffe://corp/{name}");
+        let folder = authority.folder_for(&uri, Validity::Always);
+        let credentials =
+            Credentials::open_with_names(folder, "test".parse().unwrap(), [(&*uri, "client/own")]);
+        connections(
+            &cluster,
+            &TlsConnector::new(credentials.unwrap(), PlainText::Refused),
+        )
+        .await
+    };
+    let (east, west, shop) = (client("east").await, client("west").await, client("shop").await);
+
+    // Under one leader both certificates have one name, at whichever node they arrive.
+    let leader = cluster.leader().await;
+    let follower = (leader + 1) % 3;
+    let paid = submit_with_key(&east[follower], "invoice", &bank).await;
+    for node in east.iter().chain(&west) {
+        assert_eq!(submit_with_key(node, "invoice", &bank).await, paid);
+    }
+    assert_ne!(submit_with_key(&shop[follower], "invoice", &bank).await, paid);
+
+    // The next leader has another name for the client, whose certificate has been renewed meanwhile.
+    eventually("another leader", async || {
+        let current = cluster.leader().await;
+        if current != follower {
+            let (cluster, to) = ("test".to_owned(), follower as u64 + 1);
+            let mut admin = AdminClient::new(admins[current].clone());
+            drop(
+                admin
+                    .transfer_leader(v1::TransferLeaderRequest { cluster, to })
+                    .await,
+            );
+        }
+        (current == follower).then_some(())
+    })
+    .await;
+    for node in &client("east").await {
+        assert_eq!(submit_with_key(node, "invoice", &bank).await, paid);
+    }
+    eventually("a status that names the difference", async || {
+        let status = operator.status().await.ok()?;
+        let is_named = status
+            .text()
+            .contains("[[roles]] differ between node 1 and node 2 and node 3");
+        (is_named && status.condition() == ClusterCondition::Degraded).then_some(())
+    })
+    .await;
 }

@@ -40,6 +40,7 @@ pub fn bind_key<N: Node>(
         transaction,
         request_hash,
         owner: client.cloned(),
+        holder: None,
         others: BTreeSet::new(),
     };
     if let Lookup::Bound(known) = look_up(node.table(), key, &binding)? {

@@ -209,6 +209,7 @@ fn a_key_is_bound_before_its_transaction_starts_and_stands_for_one_request() {
         transaction: TransactionId::new(NOW, 8),
         request_hash: other.hash(),
         owner: None,
+        holder: None,
         others: Default::default(),
     };
     let refused = resolve_key(&node, &later, id(5), &ours);

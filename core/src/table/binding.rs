@@ -4,13 +4,16 @@
 //! [`Level::OWNERSHIP`], has no owner and refers to the same transaction for every client. A caller without TLS is anonymous, and finds the
 //! binding of its request regardless of the owner. So a client may retry a request while its processes switch TLS on or off.
 //!
+//! The name of a client may come from a node's configuration, so it may differ between two leaders. A retry must not run again for that
+//! reason. So from [`Level::KEY_HOLDERS`] on a binding also records the holder of the certificate, and a holder never binds a key twice.
+//!
 //! Each key has a shared slot, which holds the first client's binding and lists the other clients, whose bindings are in slots of their
 //! own. The shared slot stays occupied while any of these bindings is in use. So a lookup finds all bindings without a scan, which could
 //! wait for the disk.
 
 use std::collections::BTreeSet;
 
-use super::{Binding, Change, CommandResult, KeySlot, Level, View, has_reached};
+use super::{Binding, Change, CommandResult, HolderId, KeySlot, Level, View, has_reached};
 use crate::{ClientId, IdempotencyKey, RequestHash, TransactionId};
 
 /// The result of looking up a client's key.
@@ -50,22 +53,7 @@ pub(crate) fn look_up<V: View>(view: &V, key: &IdempotencyKey, asked: &Binding) 
 fn look_in_all<V: View>(view: &V, shared: KeySlot, asked: &Binding) -> Result<Lookup, V::Error> {
     let key = shared.key.clone();
     let found = look_in(view, shared)?;
-    let mut bound = Vec::new();
-    let others = match &found {
-        Lookup::Bound(first) => {
-            bound.push(first.clone());
-            &first.others
-        }
-        Lookup::Free {
-            former: Some(former), ..
-        } => &former.others,
-        Lookup::Free { former: None, .. } => return Ok(found),
-    };
-    for client in others {
-        if let Lookup::Bound(other) = look_in(view, KeySlot::of(&key, client))? {
-            bound.push(other);
-        }
-    }
+    let bound = bound_by_all(view, &key, &found)?;
     if let Some(own) = bound.iter().find(|one| one.transaction == asked.transaction) {
         return Ok(Lookup::Bound(own.clone()));
     }
@@ -80,6 +68,29 @@ fn look_in_all<V: View>(view: &V, shared: KeySlot, asked: &Binding) -> Result<Lo
         }),
         (None, _) => bound.into_iter().next().map_or(found, Lookup::Bound),
     })
+}
+
+/// The bindings of a key for all clients. `shared` is the content of the key's shared slot.
+fn bound_by_all<V: View>(view: &V, key: &IdempotencyKey, shared: &Lookup) -> Result<Vec<Binding>, V::Error> {
+    let (mut bound, others) = match shared {
+        Lookup::Bound(first) => (vec![first.clone()], &first.others),
+        Lookup::Free {
+            former: Some(former), ..
+        } => (Vec::new(), &former.others),
+        Lookup::Free { former: None, .. } => return Ok(Vec::new()),
+    };
+    for client in others {
+        if let Lookup::Bound(other) = look_in(view, KeySlot::of(key, client))? {
+            bound.push(other);
+        }
+    }
+    Ok(bound)
+}
+
+/// The binding that the holder of a certificate has made of a key, under any name.
+fn bound_by<V: View>(view: &V, key: &IdempotencyKey, holder: HolderId) -> Result<Option<Binding>, V::Error> {
+    let bound = bound_by_all(view, key, &look_in(view, key.clone().into())?)?;
+    Ok(bound.into_iter().find(|one| one.holder == Some(holder)))
 }
 
 fn look_in<V: View>(view: &V, slot: KeySlot) -> Result<Lookup, V::Error> {
@@ -102,14 +113,21 @@ pub(super) fn bind<V: View>(
     binding: &Binding,
 ) -> Result<(Vec<Change>, CommandResult), V::Error> {
     let has_owner = binding.owner.is_some() && has_reached(view, Level::OWNERSHIP)?;
+    let has_holder = has_owner && binding.holder.is_some() && has_reached(view, Level::KEY_HOLDERS)?;
     let binding = Binding {
         owner: binding.owner.clone().filter(|_| has_owner),
+        holder: binding.holder.filter(|_| has_holder),
         ..binding.clone()
     };
     let (slot, former) = match look_up(view, key, &binding)? {
         Lookup::Bound(known) => return Ok((Vec::new(), CommandResult::Bound(known))),
         Lookup::Free { slot, former } => (slot, former),
     };
+    if let Some(holder) = binding.holder
+        && let Some(known) = bound_by(view, key, holder)?
+    {
+        return Ok((Vec::new(), CommandResult::Bound(known)));
+    }
     // A closed transaction cannot take a key. This also keeps a replayed log entry from binding a released key again.
     let horizon = view.horizon()?;
     if horizon.has_closed(binding.transaction) {

@@ -14,9 +14,15 @@ pub struct Binding {
     pub request_hash: RequestHash,
     /// The client that the key belongs to.
     pub owner: Option<ClientId>,
+    /// The holder of the certificate with which the owner bound the key.
+    pub holder: Option<HolderId>,
     /// In the shared slot: the clients that have slots of their own.
     pub others: BTreeSet<ClientId>,
 }
+
+/// A hash of the names in a certificate, which renewals keep. Unlike the client's name, it does not depend on a node's configuration.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct HolderId(pub [u8; 16]);
 
 /// The place of a binding in the table.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -39,6 +39,8 @@ impl Level {
     pub const RECEIPTS: Self = Self(6);
     /// Replies name the cluster's identity, so that clients can pin it.
     pub const PINNING: Self = Self(6);
+    /// A key also belongs to the [holder](super::Binding::holder) of the certificate, whatever name a node gives it.
+    pub const KEY_HOLDERS: Self = Self(6);
     /// The highest level that this version supports.
     pub const HIGHEST: Self = Self::APPLIED;
 }

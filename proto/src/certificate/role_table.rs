@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 use std::str::FromStr as _;
 
+use sha2::{Digest as _, Sha256};
 use thiserror::Error;
 use unanimo_core::ClusterId;
 use unanimo_core::access::{Principal, PrincipalError, Role};
 use x509_cert::name::Name;
 
-use super::Certificate;
+use super::{Certificate, HolderNames};
 
 /// Maps certificates to roles in one cluster: by an entry of this table, or else by the URI of the certificate.
 ///
@@ -130,13 +131,30 @@ impl RoleTable {
         })
     }
 
+    /// The role that an entry gives to the certificates with these names, if the table has such an entry.
+    pub fn entry(&self, holder: &HolderNames) -> Option<&Principal> {
+        let uri = (!holder.uri.is_empty()).then(|| Holder::Uri(holder.uri.clone()));
+        let by_uri = uri.and_then(|uri| self.entries.get(&uri));
+        by_uri.or_else(|| self.entries.get(&Holder::Subject(holder.subject.clone())))
+    }
+
+    /// A hash of the entries, by which nodes compare their tables. It does not depend on their order or spelling in a file.
+    pub fn fingerprint(&self) -> [u8; 32] {
+        let mut hash = Sha256::new();
+        for (holder, principal) in &self.entries {
+            let (kind, name) = match holder {
+                Holder::Uri(uri) => ("uri", uri),
+                Holder::Subject(subject) => ("subject", subject),
+            };
+            for part in [kind, name, &principal.to_string()] {
+                hash.update(Sha256::digest(part));
+            }
+        }
+        hash.finalize().into()
+    }
+
     fn find(&self, certificate: &Certificate) -> Result<Principal, Problem> {
-        let subject = Holder::Subject(certificate.subject().to_owned());
-        let uri = match certificate.uris() {
-            [uri] => self.entries.get(&Holder::Uri(uri.clone())),
-            _ => None,
-        };
-        if let Some(principal) = uri.or_else(|| self.entries.get(&subject)) {
+        if let Some(principal) = self.entry(&certificate.holder()) {
             return Ok(principal.clone());
         }
         let principal: Principal = match certificate.uris() {

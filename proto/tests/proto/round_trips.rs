@@ -279,8 +279,10 @@ fn client() -> impl Strategy<Value = ClientId> {
 
 fn binding() -> impl Strategy<Value = Binding> {
     let others = prop::collection::btree_set(client(), 0..3);
-    let parts = (transaction(), hash(), prop::option::of(client()), others);
-    parts.prop_map(|(transaction, request_hash, owner, others)| Binding {
+    let holder = prop::option::of(any::<[u8; 16]>().prop_map(unanimo_core::table::HolderId));
+    let parts = (transaction(), hash(), prop::option::of(client()), holder, others);
+    parts.prop_map(|(transaction, request_hash, owner, holder, others)| Binding {
+        holder,
         transaction,
         request_hash,
         owner,

@@ -174,6 +174,7 @@ impl ClusterStatus {
         for node in &self.view.nodes {
             self.check_node(node, &mut problems);
         }
+        problems.extend(self.check_roles());
         for node in &self.view.foreign {
             let identity = node.status().map_or("", |status| status.identity.as_str());
             problems.push(format!(
@@ -197,6 +198,29 @@ impl ClusterStatus {
             ));
         }
         problems
+    }
+
+    fn check_roles(&self) -> Option<String> {
+        let mut groups: BTreeMap<&[u8], Vec<String>> = BTreeMap::new();
+        for (node, status) in self.view.answering() {
+            if !status.roles_fingerprint.is_empty() {
+                groups
+                    .entry(&status.roles_fingerprint)
+                    .or_default()
+                    .push(node.id.to_string());
+            }
+        }
+        let mut groups: Vec<String> = groups
+            .values()
+            .map(|nodes| format!("node {}", nodes.join(", ")))
+            .collect();
+        groups.sort();
+        (groups.len() > 1).then(|| {
+            format!(
+                "[[roles]] differ between {}: give all nodes the same entries, and restart the changed ones, one at a time",
+                groups.join(" and ")
+            )
+        })
     }
 
     fn check_node(&self, node: &NodeView, problems: &mut Vec<String>) {

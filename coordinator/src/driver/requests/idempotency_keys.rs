@@ -1,7 +1,7 @@
 //! Requests under idempotency keys (R12).
 
 use unanimo_core::coordinator::{CommitRequest, Freshness, KeyStep, bind_key, resolve_key};
-use unanimo_core::table::{Binding, Command, CommandResult};
+use unanimo_core::table::{Binding, Command, CommandResult, HolderId};
 use unanimo_core::{ClientId, Decision, IdempotencyKey, Request, TransactionId};
 
 use crate::driver::transaction_usage::InFlightSlot;
@@ -9,10 +9,10 @@ use crate::driver::{Driver, DriverError, Timing};
 
 impl Driver {
     /// Runs a one-shot request under an idempotency key of this client. The first request binds the key to its transaction, and later ones
-    /// get the decision of that transaction. Returns the transaction and its decision. Without TLS, the `ClientId` is None.
+    /// get the decision of that transaction. Returns the transaction and its decision. Without TLS, client and holder are None.
     pub(crate) async fn submit_with_key(
         &self,
-        key: (IdempotencyKey, Option<ClientId>),
+        key: (IdempotencyKey, Option<ClientId>, Option<HolderId>),
         transaction: TransactionId,
         request: &Request,
         timing: Timing,
@@ -30,7 +30,7 @@ impl Driver {
     /// start this transaction.
     async fn bind(
         &self,
-        (key, client): (IdempotencyKey, Option<ClientId>),
+        (key, client, holder): (IdempotencyKey, Option<ClientId>, Option<HolderId>),
         transaction: TransactionId,
         request: &Request,
     ) -> Result<(Binding, Option<InFlightSlot>), DriverError> {
@@ -47,7 +47,7 @@ impl Driver {
             )? {
                 KeyStep::Bound(binding) => return Ok((binding, None)),
                 KeyStep::ReadBarrier => freshness = shared.confirm_leadership().await?,
-                KeyStep::Bind { binding, starts } => break (binding, starts),
+                KeyStep::Bind { binding, starts } => break (Binding { holder, ..binding }, starts),
             }
         };
         let slot = starts

@@ -88,6 +88,7 @@ pub(super) fn bind_as(client: u64, number: u64, of: u64) -> Command {
         transaction: transaction(of),
         request_hash: RequestHash::of_members(&members([of])),
         owner: client,
+        holder: None,
         others: Default::default(),
     };
     Command::Bind { key, binding }

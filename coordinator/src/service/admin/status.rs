@@ -39,6 +39,7 @@ pub(crate) struct StatusReporter {
     /// The retention window in this node's configuration.
     configured_window: Duration,
     accepts_plain_text: bool,
+    roles_fingerprint: [u8; 32],
     credentials: Option<Credentials>,
     disk: DiskSpaceReader,
 }
@@ -61,6 +62,7 @@ impl StatusReporter {
             clock,
             configured_window: config.retention.window(),
             accepts_plain_text: config.accepts_plain_text(),
+            roles_fingerprint: config.roles.fingerprint(),
             credentials,
             disk,
         }
@@ -111,6 +113,7 @@ impl StatusReporter {
             retention_window_ms: millis(self.driver.window()),
             configured_window_ms: millis(self.configured_window),
             accepts_plain_text: self.accepts_plain_text,
+            roles_fingerprint: self.roles_fingerprint.to_vec().into(),
             certificate_expires_unix_ms: certificate.map_or(0, |known| unix_ms(known.expires())),
             certificate_renewal_due_unix_ms: certificate.map_or(0, |known| unix_ms(known.renewal_due())),
             disk_available_bytes: room.available,

@@ -23,7 +23,7 @@ use unanimo_proto::{
     operation_branches, receipts_from_wire, refusal, transaction_from_wire, version_in, whole_milliseconds,
 };
 
-use super::access::{check_participants, client};
+use super::access::{check_participants, client, holder};
 use super::origin::{origin, set_origin};
 use super::rate_limit::RateLimit;
 use super::{Forwarder, GrpcResult, LeaderClient};
@@ -109,7 +109,7 @@ impl CoordinatorService {
             return Ok((transaction, decision));
         };
         // Boxed, so that the futures of submits without a key stay small.
-        let key = (key, client(caller).cloned());
+        let key = (key, client(caller).cloned(), holder(caller));
         let submission = self.driver.submit_with_key(key, transaction, &request, timing);
         Ok(Box::pin(submission).await?)
     }

@@ -9,12 +9,15 @@ use tonic::transport::server::TcpConnectInfo;
 use tower::{Layer, Service};
 use unanimo_core::access::Principal;
 
+use crate::certificate::HolderNames;
+
 /// The other end of an accepted connection, in the extensions of its requests.
 #[derive(Clone, Debug)]
 pub struct Peer {
     tcp: TcpConnectInfo,
     principal: Option<Arc<Principal>>,
     serial: Option<Arc<str>>,
+    holder: Option<Arc<HolderNames>>,
 }
 
 impl Peer {
@@ -25,6 +28,7 @@ impl Peer {
             tcp,
             principal,
             serial,
+            holder: None,
         }
     }
 
@@ -39,6 +43,7 @@ impl Peer {
             tcp,
             principal,
             serial,
+            holder: None,
         }
     }
 
@@ -52,6 +57,17 @@ impl Peer {
     pub fn on_behalf_of(self, principal: Option<Principal>) -> Self {
         let principal = principal.map(Arc::new);
         Self { principal, ..self }
+    }
+
+    /// Sets the names in the caller's certificate. For a forwarded call they are the client's, or None if the forwarding node sent none.
+    #[must_use]
+    pub fn with_holder(self, holder: Option<Arc<HolderNames>>) -> Self {
+        Self { holder, ..self }
+    }
+
+    /// The names in the caller's certificate. None in plain text.
+    pub fn holder(&self) -> Option<&HolderNames> {
+        self.holder.as_deref()
     }
 
     /// The remote address. Available even in an application that runs its own server, where tonic's `Request::remote_addr` returns `None`.

@@ -157,6 +157,7 @@ fn admit(
         admission,
         principal: Arc::new(principal),
         serial: read.serial().into(),
+        holder: Arc::new(read.holder()),
         sent_ahead: BytesSentAhead(0),
     })
 }

@@ -12,6 +12,7 @@ use tonic::transport::server::Connected;
 use unanimo_core::access::{Principal, RoleKind};
 
 use super::admission::Admission;
+use crate::certificate::HolderNames;
 use crate::transport::Peer;
 
 /// A TCP connection, in plain text or with TLS.
@@ -31,6 +32,7 @@ pub struct TlsSocket {
     pub(super) principal: Arc<Principal>,
     /// The serial number of the peer's certificate.
     pub(super) serial: Arc<str>,
+    pub(super) holder: Arc<HolderNames>,
     pub(super) sent_ahead: BytesSentAhead,
 }
 
@@ -64,6 +66,7 @@ impl Connected for Socket {
             Self::Tls(socket) => {
                 let tcp = socket.stream.get_ref().0.connect_info();
                 Peer::certified(tcp, Arc::clone(&socket.principal), Arc::clone(&socket.serial))
+                    .with_holder(Some(Arc::clone(&socket.holder)))
             }
         }
     }
