@@ -218,6 +218,11 @@ def debian(programs):
         for machine in machines:
             machine.until("readiness", lambda: machine.run(probe)[0] == 0)
             machine.until("the cluster", lambda: is_formed(machine, status))
+        reload = "set -e; id=$(systemctl show -p MainPID unanimo); systemctl reload unanimo; echo $id"
+        code, process = machines[0].run(["sh", "-c", reload])
+        assert code == 0, process
+        machines[0].until("the reload", lambda: "configuration on SIGHUP" in machines[0].log())
+        assert machines[0].run(["systemctl", "show", "-p", "MainPID", "unanimo"]) == (0, process)
         restore_debian(machines, certificates, programs / "unanimo")
         machines[0].until("the restored cluster", lambda: is_formed(machines[0], status, 1))
         recover_debian(machines[1], certificates, programs / "unanimo")

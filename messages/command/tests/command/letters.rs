@@ -78,6 +78,7 @@ async fn operators_retry_a_dead_letter_and_drop_a_refused_message() {
     Outbox::create_tables(&mut sql).await.unwrap();
     create_stream(&SERVER.url(), TOPIC, Config::default()).await;
     let relay = RelayProcess::start(&database);
+    relay.hang_up().await;
     let mut billing = Billing::start(&world);
 
     let too_large = "x".repeat(2_000_000);

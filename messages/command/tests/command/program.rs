@@ -64,6 +64,25 @@ impl RelayProcess {
         Self { processes, ports }
     }
 
+    /// Sends SIGHUP once the relay has started, which must not end it.
+    pub(crate) async fn hang_up(&self) {
+        let started = async {
+            while TcpStream::connect(self.ports.address(0)).await.is_err() {
+                tokio::time::sleep(std::time::Duration::from_millis(20)).await;
+            }
+        };
+        tokio::time::timeout(TIMEOUT, started).await.unwrap();
+        let id = self.processes.id("relay").unwrap().to_string();
+        assert!(
+            Command::new("kill")
+                .args(["-HUP", &id])
+                .status()
+                .await
+                .unwrap()
+                .success()
+        );
+    }
+
     /// The metrics in Prometheus's format.
     pub(crate) async fn metrics(&self) -> String {
         let mut stream = TcpStream::connect(self.ports.address(0)).await.unwrap();
