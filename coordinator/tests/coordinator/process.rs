@@ -211,7 +211,8 @@ async fn nodes_and_commands_refuse_plain_text_beyond_loopback() {
         assert!(format!("{refused:?}").contains(REFUSAL), "{refused:?}");
         eventually("the allowed command", async || {
             let allowed = crate::binary::unanimo(&[command, &["--allow-plain-text"]].concat());
-            allowed.status.success().then_some(())
+            // With code 3 `status` has reached the node, and reports a problem such as a full disk.
+            matches!(allowed.status.code(), Some(0 | 3)).then_some(())
         })
         .await;
     }

@@ -390,7 +390,7 @@ proptest! {
     #[test]
     fn bindings_round_trip_and_ownerless_bindings_have_a_stable_encoding(binding in binding()) {
         prop_assert_eq!(&decode_binding(&encode_binding(&binding)).unwrap(), &binding);
-        let unowned = Binding { owner: None, others: Default::default(), ..binding };
+        let unowned = Binding { owner: None, holder: None, others: Default::default(), ..binding };
         // Fields 1 and 2: an id of 16 bytes, and a hash of 32.
         let id = unowned.transaction.as_u128().to_be_bytes();
         let stored = [&[0x0a, 16][..], &id, &[0x12, 32], unowned.request_hash.as_bytes()].concat();
