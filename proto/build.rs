@@ -31,8 +31,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     Ok(())
 }
 
-/// Generates tonic's clients and servers. `GetBranch` and all calls of `Admin` answer `UNIMPLEMENTED` by default, so that
-/// implementations of 0.1.0's server traits compile.
+/// Generates tonic's clients and servers. `GetBranch`, `Probe` and all calls of `Admin` answer `UNIMPLEMENTED` by default, so
+/// that implementations of 0.1.0's server traits compile.
 struct CompatibleServices;
 
 impl ServiceGenerator for CompatibleServices {
@@ -46,6 +46,7 @@ impl ServiceGenerator for CompatibleServices {
         // tonic's default stubs would remove the associated type `ExchangeStream`, which implementations of `Participant` define.
         if name == "Participant" {
             add_default_stub(code, start, "get_branch");
+            add_default_stub(code, start, "probe");
         }
     }
 }

@@ -179,6 +179,20 @@ pub(crate) enum Command {
         #[arg(long)]
         identity: String,
     },
+    /// Let a waiting generation of a participant replace the registered one, although that still runs.
+    ///
+    /// The registered processes then stop as an old copy. The admission lapses if the leader changes before the participant's next attempt.
+    AdmitGeneration {
+        /// Any node, as host:port.
+        #[arg(long, default_value = ANY_NODE)]
+        node: String,
+        /// The participant's name.
+        #[arg(long)]
+        name: String,
+        /// The waiting generation, as the participant's log names it, such as g2.5f3a9c01.
+        #[arg(long)]
+        generation: String,
+    },
     /// Forget a participant that was removed permanently.
     RemoveParticipant {
         /// Any node, as host:port.

@@ -228,6 +228,17 @@ async fn execute(
         Command::AcceptParticipants { node, identity: lost } => {
             identity.leader(node).await?.accept_participants(lost).await?;
         }
+        Command::AdmitGeneration {
+            node,
+            name,
+            generation,
+        } => {
+            identity
+                .leader(node)
+                .await?
+                .admit_generation(name, generation)
+                .await?;
+        }
         Command::RemoveParticipant {
             node,
             name,

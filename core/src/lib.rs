@@ -37,6 +37,7 @@ pub mod participant;
 mod promise;
 mod record;
 pub mod registration;
+pub mod succession;
 pub mod table;
 mod text;
 mod transaction;

@@ -51,6 +51,8 @@ pub enum Mutant {
     M38,
     M39,
     M40,
+    M41,
+    M42,
     F1,
     F2,
     F3,
@@ -127,6 +129,8 @@ impl Mutant {
         Self::M38,
         Self::M39,
         Self::M40,
+        Self::M41,
+        Self::M42,
     ];
 
     /// The mutants of the full-stack simulation.
@@ -188,6 +192,8 @@ impl Mutant {
             Self::M38 => "a branch promises joined work without comparing it with the initiator's receipt",
             Self::M39 => "the notice that a commit is applied counts as its acknowledgement",
             Self::M40 => "a member reports a commit as applied when the decision arrives",
+            Self::M41 => "a Yes is repeated although the database has lost the promise",
+            Self::M42 => "a copy of a participant replaces the running original",
             Self::F1 => "a leader resumes its term after a restart",
             Self::F2 => "dead connections are not detected",
             Self::F3 => "a stream to another node is connected before there is anything to send",

@@ -180,6 +180,19 @@ fn scopes() -> Vec<Scope> {
             shared_journal,
         ),
         Scope {
+            rollbacks: 1,
+            retries: true,
+            instant_sync: true,
+            ..leader_dies.renamed("promise rolled back by hand")
+        },
+        Scope {
+            live_copies: true,
+            crashes: 1,
+            generations: true,
+            instant_sync: true,
+            ..named("copy of a running participant")
+        },
+        Scope {
             requests: &[(0, 0b11), (1, 0b01)],
             one_key: true,
             ..same_id.renamed("two requests, one key")

@@ -143,6 +143,16 @@ pub enum StartError {
          with the same ParticipantOptions that start the participant, and leave `shares_journal` unchanged"
     )]
     TwoJournals,
+    /// The participant has a database, but its resource manager hides a check of it. The participant could then roll back the promises of
+    /// another folder, or leave its own prepared forever.
+    #[error(
+        "the participant's database cannot be checked, because its resource manager lacks `{method}`: a resource manager that wraps a \
+         database adapter has to forward this method"
+    )]
+    NotForwarded {
+        /// The method of [`ResourceManager`](crate::ResourceManager).
+        method: &'static str,
+    },
     /// The address is unspecified, such as `0.0.0.0`. The cluster could not tell the participant's processes apart by it.
     #[error("the address {address} names no host: use the address at which coordinators reach this process")]
     NoHost {

@@ -137,6 +137,7 @@ mod server;
 pub mod shared_journal;
 mod statistics;
 mod storage;
+mod write_probe;
 
 pub use bytes::Bytes;
 pub use error::{JoinError, ServeError, StartError, StopReason};

@@ -1,7 +1,8 @@
 //! Options of a participant, and the dependencies that tests and simulations replace.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use unanimo_core::{Address, ClusterId, Limits, ParticipantId, check_expanded};
@@ -89,7 +90,15 @@ pub struct ParticipantOptions {
     /// Finished branches between two checkpoints of the branch table. A checkpoint only shortens the rebuild after a crash, because the
     /// journal has all the data. Default 16 384.
     pub checkpoint_after: usize,
+    #[doc(hidden)]
+    pub databases: Databases,
 }
+
+/// The participants for which a database adapter was configured from these options or their clones. This tells the start about a database
+/// without relying on the resource manager, which may be a wrapper that forwards too little.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default)]
+pub struct Databases(Arc<Mutex<BTreeSet<ParticipantId>>>);
 
 impl ParticipantOptions {
     /// Options with the default limits.
@@ -140,6 +149,7 @@ impl ParticipantOptions {
             calls_at_once: true,
             segment_bytes: 64 * 1024 * 1024,
             checkpoint_after: 16_384,
+            databases: Databases::default(),
         }
     }
 
@@ -151,6 +161,19 @@ impl ParticipantOptions {
             options: self,
             credentials: Some(credentials),
         }
+    }
+
+    /// For database adapters: from now on a start with a data folder is refused unless its resource manager has a
+    /// [`binding_table`](crate::ResourceManager::binding_table).
+    #[doc(hidden)]
+    pub fn expect_database(&self) {
+        let mut names = self.databases.0.lock().unwrap_or_else(PoisonError::into_inner);
+        names.insert(self.name.clone());
+    }
+
+    pub(crate) fn expects_database(&self) -> bool {
+        let names = self.databases.0.lock().unwrap_or_else(PoisonError::into_inner);
+        names.contains(&self.name)
     }
 
     /// Whether the participant has a data folder.

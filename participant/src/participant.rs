@@ -29,6 +29,7 @@ use crate::lifecycle::Lifecycle;
 use crate::resource_manager::{BindingGuard, CallSupervisor, EndedTransactions, StuckBranches};
 use crate::statistics::Counters;
 use crate::storage::Store;
+use crate::write_probe::WriteProbe;
 use crate::{DiskExecutor, ParticipantOptions, StartError, Statistics};
 
 /// A running participant. Clones are cheap and refer to the same participant.
@@ -51,6 +52,7 @@ struct Inner {
     ended_transactions: Arc<EndedTransactions>,
     branches: Arc<Branches>,
     router: Arc<MessageRouter>,
+    write_probe: Arc<WriteProbe>,
     set_aside: SetAsideBranches,
     commit_syncer: Arc<CommitSyncer>,
     in_doubt: Arc<BranchesInDoubt>,
@@ -147,6 +149,10 @@ impl Participant {
 
     pub(crate) fn router(&self) -> &Arc<MessageRouter> {
         &self.inner.router
+    }
+
+    pub(crate) fn write_probe(&self) -> &Arc<WriteProbe> {
+        &self.inner.write_probe
     }
 
     pub(crate) fn lifecycle(&self) -> &Arc<Lifecycle> {

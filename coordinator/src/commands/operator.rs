@@ -320,6 +320,21 @@ impl Operator {
         change.await.map(drop)
     }
 
+    /// Lets a waiting generation of a participant replace the registered one, although that still runs.
+    pub async fn admit_generation(
+        &self,
+        participant: String,
+        generation: String,
+    ) -> Result<(), OperatorError> {
+        let request = v1::AdmitGenerationRequest {
+            cluster: String::new(),
+            participant,
+            generation,
+        };
+        let change = self.change(async |mut node| node.admit_generation(request).await);
+        change.await.map(drop)
+    }
+
     /// Forgets a participant that was removed permanently, and for which no decision waits.
     pub async fn remove_participant(&self, participant: String) -> Result<(), OperatorError> {
         let request = v1::RemoveParticipantRequest {

@@ -113,6 +113,15 @@ pub(crate) enum SettingError {
          service has taken its address, stop that service during this command"
     )]
     NotLost(ParticipantId),
+    /// The generation that an operator admits has not been told to wait by this leader.
+    #[error(
+        "this generation of participant {participant} does not wait to register; nothing was changed. Waiting: {waiting}. Each start has a \
+         new generation, which the participant's log names"
+    )]
+    NotWaiting {
+        participant: ParticipantId,
+        waiting: String,
+    },
 }
 
 /// The status of a member.

@@ -97,6 +97,19 @@ pub(crate) enum DriverError {
         participant: ParticipantId,
         address: String,
     },
+    /// The registered generation of the participant still runs; nothing was registered.
+    #[error(
+        "participant {participant} waits as {offered}: the registered {registered} at {address} {finding}. If this process runs on a copy \
+         of the data, give it another cluster or name. To replace the registered process, stop it, or run `unanimo admit-generation \
+         --name {participant} --generation {offered}`"
+    )]
+    GenerationWaits {
+        participant: ParticipantId,
+        offered: unanimo_core::Generation,
+        registered: unanimo_core::Generation,
+        address: String,
+        finding: &'static str,
+    },
     /// The cluster's level is too low for a participant with several addresses; nothing was registered.
     #[error(
         "participant {participant} was not registered: its journal is shared by several processes, which needs level {}, and the cluster \

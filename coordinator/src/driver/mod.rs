@@ -19,6 +19,7 @@ mod registrations;
 mod requests;
 mod retention;
 mod state;
+mod successions;
 mod takeover;
 mod transaction;
 mod transaction_usage;
@@ -67,6 +68,7 @@ pub(crate) struct Driver {
 /// State for handling registrations, inquiries and operator commands. Transaction tasks do not need it.
 struct RequestState {
     pending_registrations: PendingRegistrations,
+    successions: successions::Successions,
     in_doubt: InDoubtTransactions,
     versions: ParticipantVersions,
     backups: Backups,
@@ -94,6 +96,7 @@ impl Driver {
             .spawn(shared.replica.supervise("the leader task", leading));
         let requests = Arc::new(RequestState {
             pending_registrations: PendingRegistrations::default(),
+            successions: successions::Successions::new(),
             in_doubt: InDoubtTransactions::default(),
             versions: ParticipantVersions::default(),
             backups: Backups::default(),

@@ -54,6 +54,7 @@ impl Driver {
                 .shared
                 .resolve_address(&participant, address, generation, origin)?;
         }
+        self.check_succession(&participant, &registration).await?;
         let _counted = self.admit_participant(&participant).await?;
         let offered = registration.clone();
         let command = Command::Register {

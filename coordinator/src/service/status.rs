@@ -49,6 +49,7 @@ impl From<DriverError> for Status {
             DriverError::UnknownHost { .. } => refusal(ErrorReason::BadState, message),
             // The participant retries until the upgrade is finished.
             DriverError::LevelTooLow { .. } => refusal(ErrorReason::BadState, message),
+            DriverError::GenerationWaits { .. } => refusal(ErrorReason::BadState, message),
             DriverError::Outdated(_) => refusal(ErrorReason::Outdated, message),
             DriverError::StorageFailed(_) => refusal(ErrorReason::StorageFailed, message),
         }

@@ -65,6 +65,8 @@ calls! {
     AcceptParticipants "/unanimo.v1.Admin/AcceptParticipants",
     /// Removes a participant.
     RemoveParticipant "/unanimo.v1.Admin/RemoveParticipant",
+    /// Lets a waiting generation of a participant replace the running one.
+    AdmitGeneration "/unanimo.v1.Admin/AdmitGeneration",
     /// Revokes a certificate.
     RevokeCertificate "/unanimo.v1.Admin/RevokeCertificate",
     /// Aborts a transaction that waits for votes.

@@ -70,6 +70,7 @@ impl Call {
             | Self::SetRetention
             | Self::AcceptParticipants
             | Self::RemoveParticipant
+            | Self::AdmitGeneration
             | Self::RevokeCertificate
             | Self::AbortVoting
             | Self::SettleBranch
@@ -241,6 +242,7 @@ mod tests {
         (Call::SetRetention, "operator"),
         (Call::AcceptParticipants, "operator"),
         (Call::RemoveParticipant, "operator"),
+        (Call::AdmitGeneration, "operator"),
         (Call::RevokeCertificate, "operator"),
         (Call::AbortVoting, "operator"),
         (Call::SettleBranch, "operator"),

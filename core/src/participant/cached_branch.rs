@@ -3,6 +3,7 @@
 //! A branch without a promise knows only the work of its own process, and that work may repeat a transaction that another process has
 //! promised or committed. A promise or commit in memory may be missing from a database that has failed over.
 
+use super::repeated_yes::repeats_yes;
 use super::shared_vote::is_inherited;
 use crate::mutants::{self, Mutant};
 use crate::table::ClusterIdentity;
@@ -44,9 +45,15 @@ impl CachedBranch<'_> {
         let is_vote = matches!(input, BranchInput::Prepare(_));
         match self.branch.phase() {
             BranchPhase::Finished(Finish::Committed { .. }) => !is_vote && !self.is_synced(),
-            BranchPhase::Prepared(_) => is_vote && self.is_outdated(),
+            BranchPhase::Prepared(_) => repeats_yes(self.branch, input) || (is_vote && self.is_outdated()),
             _ => may_contradict_peer(self.branch, input, now),
         }
+    }
+
+    /// Whether the next read of the journal has to find this branch's promise, or its commit. Ask before the read: a promise that is made
+    /// during the read may be missing from it. An outdated promise is dropped instead, so that a Prepare can run its operation again.
+    pub fn expects_promise(&self, input: &BranchInput) -> bool {
+        repeats_yes(self.branch, input) && !self.is_outdated()
     }
 
     /// Whether a state from the journal replaces this branch.

@@ -20,6 +20,8 @@ pub enum Route {
     /// This branch answers regardless of the local one, whose outdated promise is dropped. The local branch cannot answer: another message
     /// may evict it, or begin a new one, before this message reaches it.
     Detached(Branch),
+    /// The promise in memory is missing from the journal, so the branch [without it](super::without_promise) answers.
+    PromiseLost,
     /// This committed branch replaces the local one, and refuses the message as a violation (R9).
     Refuse(Branch),
     /// The journal has this commit. A sync precedes the acknowledgement, because the committing process may have died before its own.
@@ -33,8 +35,9 @@ pub enum Route {
     ReadAgain,
 }
 
-/// Routes `input` for the `local` branch, given the state that the journal has.
-pub fn route(found: JournaledBranch, input: &BranchInput, local: &Branch) -> Route {
+/// Routes `input` for the `local` branch, given the state that the journal has. The caller has determined
+/// [`expects_promise`](super::CachedBranch::expects_promise) before the read.
+pub fn route(found: JournaledBranch, input: &BranchInput, local: &Branch, expects_promise: bool) -> Route {
     let transaction = local.transaction();
     let is_commit = matches!(input, BranchInput::Commit { .. });
     match found {
@@ -56,7 +59,10 @@ pub fn route(found: JournaledBranch, input: &BranchInput, local: &Branch) -> Rou
         // The transaction was committed and forgotten (R7). Repeated work here would refuse the Commit as a violation.
         JournaledBranch::Closed if is_commit => Route::Detached(Branch::unknown(transaction)),
         JournaledBranch::Nothing | JournaledBranch::Unprepared(_) | JournaledBranch::Closed => {
-            Route::DropPromise
+            match expects_promise && local.in_doubt().is_some() {
+                true => Route::PromiseLost,
+                false => Route::DropPromise,
+            }
         }
     }
 }

@@ -41,6 +41,8 @@ impl Level {
     pub const PINNING: Self = Self(6);
     /// A key also belongs to the [holder](super::Binding::holder) of the certificate, whatever name a node gives it.
     pub const KEY_HOLDERS: Self = Self(6);
+    /// A new generation of a participant [waits](crate::succession) while the registered one runs.
+    pub const SUCCESSION: Self = Self(6);
     /// The highest level that this version supports.
     pub const HIGHEST: Self = Self::APPLIED;
 }

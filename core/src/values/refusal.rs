@@ -6,6 +6,7 @@ pub(crate) const TOO_LATE: &str = "the deadline passed before the participant co
 pub(crate) const EXPIRED: &str =
     "the deadline passed before the commit was requested, or the participant shut down";
 pub(crate) const SUPERSEDED: &str = "this participant has already promised or finished the transaction";
+pub(crate) const PROMISE_LOST: &str = "the participant's database no longer has the promise";
 /// Why a shared journal refuses to promise a closed transaction.
 pub const CLOSED: &str = "the transaction is closed: its outcome may be forgotten";
 pub(crate) const OTHER_WORK: &str =
@@ -15,5 +16,5 @@ pub(crate) const OTHER_REQUEST: &str = "the transaction id belongs to another re
 
 /// Whether a No with this reason is transient, so that the same operation may succeed later.
 pub(crate) fn is_transient(reason: &str) -> bool {
-    [ABORTED, NEVER_SAW, TOO_LATE, EXPIRED, OTHER_WORK].contains(&reason)
+    [ABORTED, NEVER_SAW, TOO_LATE, EXPIRED, OTHER_WORK, PROMISE_LOST].contains(&reason)
 }

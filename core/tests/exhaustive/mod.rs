@@ -6,6 +6,7 @@
 //!
 //! Some violations, such as a duplicate effect, are not visible in a single state. The step that causes one records it in [`rule::Facts`].
 
+mod administrator;
 mod calls;
 mod coordinator;
 mod message;
@@ -83,6 +84,13 @@ pub(crate) enum Action {
     RestoreOldCopy {
         member: u8,
         records: usize,
+    },
+    RollBackByHand {
+        member: u8,
+        transaction: u8,
+    },
+    RegisterCopy {
+        member: u8,
     },
     Register {
         member: u8,
@@ -167,6 +175,7 @@ impl Protocol {
                 lost_processes: self.scope.lost_processes,
                 leader_changes: u8::from(self.scope.leader != LeaderChange::Never),
                 old_copies: self.scope.old_copies,
+                rollbacks: self.scope.rollbacks,
             },
             renewals_left: self.scope.renewals,
         };
@@ -385,6 +394,7 @@ impl Model for Protocol {
         self.add_progress_steps(state, actions);
         self.add_initiator_and_timer_steps(state, actions);
         self.add_faults(state, actions);
+        self.add_administrator_steps(state, actions);
     }
 
     /// None if the state is unchanged.
@@ -424,6 +434,8 @@ impl Model for Protocol {
                 state.faults.old_copies -= 1;
                 state.restore_old_copy(self, member, records);
             }
+            Action::RollBackByHand { member, transaction } => state.roll_back_by_hand(member, transaction),
+            Action::RegisterCopy { member } => state.register_copy(self, member),
             Action::Register { member, node } => state.register(self, member, node),
             Action::Renew { member, node } => {
                 state.renewals_left -= 1;

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use unanimo_core::participant::{
     Admission, CommitCall, JournalState, Recovery, Watermark, commit_witness, is_notice_due, must_apply,
-    vote_witness,
+    repeats_yes, vote_witness, without_promise,
 };
 use unanimo_core::registration::{RegistrationPurpose, RegistrationReply, RegistrationVerdict};
 use unanimo_core::table::{Addresses, Command, CommandResult, RegistryEntry, Witness};
@@ -63,6 +63,8 @@ pub(crate) struct Member {
     pub(crate) done: BTreeMap<u8, DurableEffects>,
     /// The cluster has refused the participant, which lacks records (R11).
     pub(crate) refused: bool,
+    /// The promises that an administrator has rolled back in the resource manager.
+    pub(crate) rolled_back: BTreeSet<u8>,
 
     /// Records that are not synced.
     pub(crate) tail: Vec<Record>,
@@ -223,6 +225,16 @@ impl State {
         if self.reject_if_closed(model, (node, member, transaction), &input) {
             return;
         }
+        let at = self.member(member);
+        let needs_check = at
+            .branches
+            .get(&transaction)
+            .is_some_and(|branch| repeats_yes(branch, &input));
+        if needs_check && at.rolled_back.contains(&transaction) {
+            model.tally.increment(StepKind::PromiseMissed);
+            let (_, effects) = without_promise(model.names.id(transaction)).step(input, NOW);
+            return self.execute_branch_effects(model, member, transaction, effects, Some(node));
+        }
         let aborts = |input: &BranchInput| match input {
             BranchInput::Abort => true,
             BranchInput::Answered { decision, .. } => {
@@ -371,6 +383,12 @@ impl State {
 
     /// Applies the effect idempotently.
     fn commit(&mut self, model: &Protocol, member: u8, transaction: u8, request: u8) {
+        if self.member(member).rolled_back.contains(&transaction) {
+            return self.record_violation(
+                Rule::Atomicity,
+                "a transaction commits without a member's promise",
+            );
+        }
         let changed = self.member_mut(member);
         changed.holds.remove(&transaction);
         let done = changed
@@ -485,6 +503,7 @@ impl State {
             knows_watermark: before.has_closed(),
             disk: before.disk,
             done: before.done,
+            rolled_back: before.rolled_back,
             has_old_copy: before.has_old_copy,
             ..Member::default()
         };
@@ -510,6 +529,9 @@ impl State {
             addresses: from.addresses(model),
             witness: from.witness_to_register(),
         };
+        if self.must_wait(model, member, registration.witness) {
+            return;
+        }
         let participant = model.names.participant(member).clone();
         self.propose(
             node,
@@ -814,7 +836,8 @@ impl State {
         if vote == MemberVote::Yes && !self.member(member).remembers(model, request) {
             self.record_violation(Rule::Promise, "a Yes without a durable promise");
         }
-        let aborted = self.commits(model, transaction, request) == Some(false);
+        let is_lost = self.member(member).rolled_back.contains(&transaction);
+        let aborted = is_lost || self.commits(model, transaction, request) == Some(false);
         let promised = self.has_voted(member, request, MemberVote::Yes);
         if promised && vote != MemberVote::Yes && !aborted && !self.member(member).has_old_copy {
             self.record_violation(Rule::Once, "member retracted its Yes without an Abort decision");

@@ -15,7 +15,7 @@ use super::state::State;
 type Check = fn(&Protocol, &State) -> bool;
 
 /// Rules, by the names of `docs/protocol.md`.
-const ALWAYS: [(&str, Check); 16] = [
+const ALWAYS: [(&str, Check); 17] = [
     ("R1 one decision", |model, state| {
         is_unbroken(state, Rule::OneDecision) && one_decision(model, state)
     }),
@@ -46,6 +46,9 @@ const ALWAYS: [(&str, Check); 16] = [
         "R11 identity checks and fencing",
         registered_journals_are_complete,
     ),
+    ("a running generation is not replaced", |_, state| {
+        is_unbroken(state, Rule::Succession)
+    }),
     ("atomicity", |_, state| is_unbroken(state, Rule::Atomicity)),
     ("validity", |_, state| is_unbroken(state, Rule::Validity)),
     ("outcome queries", queries_match_decisions),
@@ -57,8 +60,11 @@ pub(crate) fn of(scope: &Scope) -> Vec<Property<Protocol>> {
     let always = ALWAYS.map(|(name, check)| Property::always(name, check));
     let mut properties = Vec::from(always);
     properties.push(Property::sometimes("committed everywhere", committed_everywhere));
-    let may_refuse =
-        scope.answers.contains(&MemberVote::No) || scope.late_votes || scope.deadlines || scope.contended;
+    let may_refuse = scope.answers.contains(&MemberVote::No)
+        || scope.late_votes
+        || scope.deadlines
+        || scope.contended
+        || scope.rollbacks > 0;
     if may_refuse {
         properties.push(Property::sometimes("aborted everywhere", aborted_everywhere));
     }
@@ -130,12 +136,15 @@ fn one_decision(model: &Protocol, state: &State) -> bool {
     })
 }
 
-/// A branch in doubt has its holds, from its Yes to the decision (R3).
+/// A branch in doubt has its holds, from its Yes to the decision (R3), unless an administrator has removed them.
 fn promises_are_held(model: &Protocol, state: &State) -> bool {
     (0..MEMBERS as u8).all(|number| {
         let member = state.member(number);
-        let holds =
-            |transaction: u8| member.holds.contains(&transaction) || member.done.contains_key(&transaction);
+        let holds = |transaction: u8| {
+            member.holds.contains(&transaction)
+                || member.done.contains_key(&transaction)
+                || member.rolled_back.contains(&transaction)
+        };
         let in_doubt_branches = model.names.transactions().filter(|one| member.in_doubt(*one));
         let mut promised = model.names.requests().filter(|request| {
             let transaction = model.names.transaction_of(*request);

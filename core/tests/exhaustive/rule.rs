@@ -16,6 +16,7 @@ pub(crate) enum Rule {
     Atomicity,
     Validity,
     NoAlarm,
+    Succession,
 }
 
 /// History variables: facts about the path to a state that the state itself does not contain.
@@ -55,6 +56,7 @@ pub(crate) enum StepKind {
     DuplicateAcknowledgement,
     PrepareByNewLeader,
     CommitRepeatedByResource,
+    CopyWaits,
     CrashInDoubt,
     CrashLostPromise,
     CrashLostTombstone,
@@ -73,6 +75,7 @@ pub(crate) enum StepKind {
     PrepareInDoubt,
     PrepareMetTombstone,
     PrepareMismatch,
+    PromiseMissed,
     ReadOnlyThenPromised,
     RenewalOvertaken,
     Superseded,
@@ -80,13 +83,14 @@ pub(crate) enum StepKind {
 }
 
 impl StepKind {
-    pub(crate) const ALL: [Self; 28] = [
+    pub(crate) const ALL: [Self; 30] = [
         Self::AbortOvertookPrepare,
         Self::AbortWhileWorking,
         Self::AbortWhilePromising,
         Self::DuplicateAcknowledgement,
         Self::PrepareByNewLeader,
         Self::CommitRepeatedByResource,
+        Self::CopyWaits,
         Self::CrashInDoubt,
         Self::CrashLostPromise,
         Self::CrashLostTombstone,
@@ -105,6 +109,7 @@ impl StepKind {
         Self::PrepareInDoubt,
         Self::PrepareMetTombstone,
         Self::PrepareMismatch,
+        Self::PromiseMissed,
         Self::ReadOnlyThenPromised,
         Self::RenewalOvertaken,
         Self::Superseded,

@@ -51,6 +51,10 @@ pub(crate) struct Scope {
     pub(crate) old_copies: u8,
     /// Whether the first member's commits are visible before they are durable, and it sends notices of that.
     pub(crate) notices: bool,
+    /// The number of promises that an administrator rolls back after the death of their leader, before the next one has their vote.
+    pub(crate) rollbacks: u8,
+    /// Whether a copy of a running participant's data tries to register.
+    pub(crate) live_copies: bool,
 }
 
 impl Scope {
@@ -76,6 +80,8 @@ impl Scope {
             renewals: 0,
             old_copies: 0,
             notices: false,
+            rollbacks: 0,
+            live_copies: false,
         }
     }
 

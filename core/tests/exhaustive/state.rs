@@ -19,6 +19,7 @@ pub(crate) struct Faults {
     pub(crate) lost_processes: u8,
     pub(crate) leader_changes: u8,
     pub(crate) old_copies: u8,
+    pub(crate) rollbacks: u8,
 }
 
 /// A proposal in flight.

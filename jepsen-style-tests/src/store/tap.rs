@@ -256,6 +256,10 @@ impl Participant for TappedService {
         self.inner.clone().get_branch(request).await
     }
 
+    async fn probe(&self, request: Request<v1::ProbeRequest>) -> Result<Response<v1::ProbeReply>, Status> {
+        self.inner.clone().probe(request).await
+    }
+
     /// Passes each call of a stream through the tap, like a unary call.
     async fn exchange(
         &self,

@@ -64,6 +64,9 @@ impl BranchRecovery {
             self.insert_recovered(promise);
         }
         let listed = self.calls.prepared().await?;
+        if listed.is_none() && self.binding.is_some() {
+            return Some(Err(StartError::NotForwarded { method: "prepared" }));
+        }
         let mut unpromised = Vec::new();
         for transaction in listed.unwrap_or_default() {
             if self.branches.inspect(transaction, |entry| entry.is_some()) {

@@ -10,6 +10,7 @@ use super::dependencies::Dependencies;
 use super::describe::describe;
 use super::entry::{Acknowledgement, Requester};
 use super::in_doubt::BranchesInDoubt;
+use super::promise_check::PromiseCheck;
 use super::registry::Branches;
 use super::settle::SetAsideBranches;
 use super::shared::SharedBranches;
@@ -17,9 +18,17 @@ use crate::error::Refusal;
 use crate::journal::Journal;
 use crate::resource_manager::{ResourceCalls, StuckBranches, StuckCall};
 
+/// What a message has to ask the database before it reaches its branch.
+pub(crate) enum DatabaseCheck {
+    /// The participant has no database.
+    None,
+    Promises(Arc<PromiseCheck>),
+    SharedJournal(Arc<SharedBranches>),
+}
+
 pub(crate) struct MessageRouter {
     branches: Arc<Branches>,
-    shared: Option<Arc<SharedBranches>>,
+    check: DatabaseCheck,
     set_aside: SetAsideBranches,
     in_doubt: Arc<BranchesInDoubt>,
     calls: Arc<ResourceCalls>,
@@ -30,13 +39,13 @@ pub(crate) struct MessageRouter {
 impl MessageRouter {
     pub(crate) fn new(
         branches: &Arc<Branches>,
-        shared: Option<Arc<SharedBranches>>,
+        check: DatabaseCheck,
         set_aside: SetAsideBranches,
         dependencies: &Dependencies,
     ) -> Self {
         Self {
             branches: Arc::clone(branches),
-            shared,
+            check,
             set_aside,
             in_doubt: Arc::clone(&dependencies.in_doubt),
             calls: Arc::clone(&dependencies.calls),
@@ -59,9 +68,10 @@ impl MessageRouter {
             BranchInput::Commit { .. } => self.in_doubt.commit_target(transaction),
             _ => transaction,
         };
-        match &self.shared {
-            Some(shared) => shared.step(transaction, input, requester),
-            None => self.branches.step(transaction, input, requester),
+        match &self.check {
+            DatabaseCheck::Promises(check) => check.step(transaction, input, requester),
+            DatabaseCheck::SharedJournal(shared) => shared.step(transaction, input, requester),
+            DatabaseCheck::None => self.branches.step(transaction, input, requester),
         }
         self.branches.note_waiter();
     }

@@ -13,9 +13,12 @@ use super::{Call, Holds, Journal, PendingDecision};
 use crate::blocking::run_blocking;
 use crate::error::Refusal;
 use crate::lifecycle::Lifecycle;
-use crate::resource_manager::{EndedTransactions, ResourceCalls};
+use crate::resource_manager::{BindingGuard, EndedTransactions, ResourceCalls};
 use crate::storage::Store;
 use crate::{Bytes, DiskExecutor, Durable, Settlement, StopReason};
+
+const EMPTY_YES: &str = "the resource manager has voted Yes, but its database has no promise: a resource manager that wraps a \
+                         database adapter has to forward `vote`";
 
 pub(crate) struct FolderJournal {
     pub(crate) store: Arc<Store>,
@@ -23,9 +26,23 @@ pub(crate) struct FolderJournal {
     /// The generation of this start, and the position with which it registers.
     pub(crate) start: Witness,
     pub(crate) calls: Arc<ResourceCalls>,
+    /// None unless the resource manager has a database.
+    pub(crate) binding: Option<Arc<BindingGuard>>,
     pub(crate) ended: Arc<EndedTransactions>,
     pub(crate) lifecycle: Arc<Lifecycle>,
     pub(crate) disk_executor: DiskExecutor,
+}
+
+impl FolderJournal {
+    async fn checked_vote(&self, transaction: TransactionId, redo: Bytes) -> Option<Resolution> {
+        Some(match (self.calls.vote(transaction, redo).await?, &self.binding) {
+            (Resolution::Yes { redo }, Some(binding)) if binding.is_empty_yes(transaction).await? => {
+                let reason = EMPTY_YES.to_owned();
+                Resolution::NoWithHolds { reason, redo }
+            }
+            (resolution, _) => resolution,
+        })
+    }
 }
 
 impl Journal for FolderJournal {
@@ -38,7 +55,7 @@ impl Journal for FolderJournal {
         Box::pin(async move {
             match self.calls.prepare(transaction, &operation).await? {
                 // Votes in the same call, which saves one step of the state machine.
-                Resolution::Yes { redo } => self.calls.vote(transaction, redo).await,
+                Resolution::Yes { redo } => self.checked_vote(transaction, redo).await,
                 without_holds => Some(without_holds),
             }
         })
@@ -53,7 +70,7 @@ impl Journal for FolderJournal {
     }
 
     fn vote(&self, transaction: TransactionId, redo: Bytes, _: PrepareRequest) -> Call<'_, Resolution> {
-        Box::pin(self.calls.vote(transaction, redo))
+        Box::pin(self.checked_vote(transaction, redo))
     }
 
     /// No other process can contradict a vote.

@@ -25,8 +25,8 @@ use crate::background::{spawn_folder_tasks, spawn_tasks};
 use crate::backoff::Jitter;
 use crate::blocking::run_blocking;
 use crate::branch::{
-    BranchRecovery, Branches, BranchesInDoubt, CommitSyncer, Dependencies, MessageRouter, SetAsideBranches,
-    SharedBranches,
+    BranchRecovery, Branches, BranchesInDoubt, CommitSyncer, DatabaseCheck, Dependencies, MessageRouter,
+    PromiseCheck, SetAsideBranches, SharedBranches,
 };
 use crate::heartbeats::Heartbeats;
 use crate::journal::{DatabaseJournal, FolderJournal, Journal, SharedJournalClient};
@@ -40,6 +40,7 @@ use crate::resource_manager::{
 use crate::shared_journal::SharedJournal;
 use crate::statistics::Counters;
 use crate::storage::{BranchTable, ReplayResult, Store};
+use crate::write_probe::{ProbeWrite, WriteProbe};
 use crate::{DiskExecutor, ParticipantOptions, StartError, StartOptions};
 
 /// Cap on configured timeouts, because adding `Duration::MAX` to an `Instant` overflows.
@@ -184,6 +185,7 @@ impl Assembly {
             cluster: self.options.cluster.clone(),
             start,
             calls: Arc::clone(&manager.calls),
+            binding: binding.clone(),
             ended: Arc::clone(&manager.ended),
             lifecycle: Arc::clone(&self.lifecycle),
             disk_executor: files.executor,
@@ -338,17 +340,28 @@ impl Assembly {
         spawn_tasks(&branches, &dependencies);
         spawn_supervised(&self.lifecycle, Arc::clone(&commit_syncer).run());
         self.spawn_observer(&branches, &dependencies);
-        let shared_branches = match &backend {
-            Backend::Folder(_) => None,
-            Backend::Database(database) => Some(Arc::clone(&database.branches)),
+        let (check, write) = match &backend {
+            Backend::Folder(FolderBackend { binding: None, .. }) => (DatabaseCheck::None, ProbeWrite::None),
+            Backend::Folder(FolderBackend {
+                binding: Some(binding),
+                ..
+            }) => (
+                DatabaseCheck::Promises(Arc::new(PromiseCheck::new(&branches, binding, &dependencies))),
+                ProbeWrite::Binding(Arc::clone(binding)),
+            ),
+            Backend::Database(database) => (
+                DatabaseCheck::SharedJournal(Arc::clone(&database.branches)),
+                ProbeWrite::Heartbeat(Arc::clone(&database.heartbeats)),
+            ),
         };
-        let router = MessageRouter::new(&branches, shared_branches, set_aside.clone(), &dependencies);
+        let router = MessageRouter::new(&branches, check, set_aside.clone(), &dependencies);
         Inner {
             options: self.options,
             credentials: self.credentials,
             generation: dependencies.generation,
             backend,
             router: Arc::new(router),
+            write_probe: Arc::new(WriteProbe::new(write, &dependencies.journal, &self.lifecycle)),
             set_aside,
             commit_syncer,
             supervisor: dependencies.supervisor,

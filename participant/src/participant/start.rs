@@ -181,6 +181,10 @@ impl JournalLocation {
                 let source = io::Error::new(io::ErrorKind::InvalidInput, remedy);
                 Err(StartError::Data { path, source })
             }
+            (Some(_), None) if options.expects_database() && manager.binding_table().is_none() => {
+                let method = "binding_table";
+                Err(StartError::NotForwarded { method })
+            }
             (Some(path), None) => Ok(Self::Folder(path)),
             (None, Some(journal)) => Ok(Self::Database(journal)),
             (Some(_), Some(_)) => Err(StartError::TwoJournals),

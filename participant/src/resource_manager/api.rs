@@ -375,8 +375,9 @@ pub trait ResourceManager: Send + Sync + 'static {
         ready(Ok(Vec::new()))
     }
 
-    /// The table that binds the database of this resource manager to a data folder, so that a start on a wrong database is refused.
-    /// Adapters for databases have one; a resource manager that wraps another one has to forward this call.
+    /// The table that binds the database of this resource manager to a data folder, so that a start on a wrong database is refused,
+    /// and a Yes is repeated only if its promise is still there. Adapters for databases have one. A resource manager that wraps an adapter
+    /// has to forward this call and [`prepared`](Self::prepared), or the start is [refused](crate::StartError::NotForwarded).
     fn binding_table(&self) -> Option<Arc<dyn BindingTable>> {
         None
     }

@@ -39,6 +39,7 @@ impl Participant {
             options: Arc::clone(self.options()),
             checks_callers: self.credentials().is_some(),
             router: Arc::clone(self.router()),
+            write_probe: Arc::clone(self.write_probe()),
             lifecycle: Arc::clone(self.lifecycle()),
             clock: Arc::clone(self.clock()),
             identity: self.identity().clone(),
@@ -159,6 +160,11 @@ impl participant_server::Participant for Endpoint {
         self.check(&request, AllowedCallers::NodesAndProcesses)?;
         let described = self.handlers.get_branch(request.into_inner());
         described.await.map(Response::new)
+    }
+
+    async fn probe(&self, request: Request<v1::ProbeRequest>) -> Result<Response<v1::ProbeReply>, Status> {
+        self.check(&request, AllowedCallers::Nodes)?;
+        self.handlers.probe(request.into_inner()).await.map(Response::new)
     }
 
     async fn exchange(

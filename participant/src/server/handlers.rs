@@ -25,6 +25,7 @@ use crate::error::Refusal;
 use crate::lifecycle::Lifecycle;
 use crate::metrics::{self, Metrics};
 use crate::resource_manager::StuckCall;
+use crate::write_probe::WriteProbe;
 
 /// The handlers of the [`Endpoint`](crate::Endpoint): they parse a call, pass it to its branch, and reply with the result. A caller's
 /// disconnect does not cancel the branch's work.
@@ -33,6 +34,7 @@ pub(crate) struct EndpointHandlers {
     /// Whether callers need a certificate.
     pub(crate) checks_callers: bool,
     pub(crate) router: Arc<MessageRouter>,
+    pub(crate) write_probe: Arc<WriteProbe>,
     pub(crate) lifecycle: Arc<Lifecycle>,
     pub(crate) clock: Arc<dyn Clock>,
     /// Identity of the cluster that this participant belongs to.
@@ -261,6 +263,16 @@ impl EndpointHandlers {
             transaction: transaction.into(),
             participant: self.options.name.as_str().into(),
             branch: Some(branch),
+        })
+    }
+
+    pub(crate) async fn probe(&self, request: v1::ProbeRequest) -> Result<v1::ProbeReply, Status> {
+        self.check(&request.cluster, &request.participant)?;
+        let (generation, can_write) = self.write_probe.answer().await;
+        let generation = generation.0;
+        Ok(v1::ProbeReply {
+            generation,
+            can_write,
         })
     }
 

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, ready};
-use unanimo_participant::{Binding, BindingTable, Participant, ResourceError};
+use unanimo_participant::{Binding, BindingTable, Participant, ResourceError, TransactionId};
 use unanimo_proto::ErrorReason;
 
-use crate::support::{Call, FakeCoordinator, Log, World, eventually, transaction};
+use crate::support::{Call, FakeCoordinator, World, eventually, transaction};
 
 #[derive(Default)]
 struct BindingRow {
@@ -42,6 +42,10 @@ impl BindingTable for BindingRow {
         }
         drop(row);
         self.open()
+    }
+
+    fn is_promise_lost(&self, _: TransactionId) -> BoxFuture<'_, Result<bool, ResourceError>> {
+        ready(Ok(false)).boxed()
     }
 }
 
@@ -165,15 +169,12 @@ async fn a_folder_that_loses_the_race_for_a_database_rolls_nothing_back() {
 }
 
 #[tokio::test]
-async fn only_an_unbound_folder_starts_without_access_to_the_table() {
-    let (log, _logging) = Log::start();
-    let mut world = World::new();
-    for is_denied in [true, false] {
-        world = with_database(world, is_denied).0;
-        world.start().await.0.shutdown().await;
-        world.crash(0);
-        assert_eq!(log.count("cannot bind the data folder"), 1);
-    }
+async fn no_folder_starts_without_access_to_the_table() {
+    let (world, _) = with_database(World::new(), true);
+    assert_refused(&world, "permission denied").await;
+    let (world, _) = with_database(world, false);
+    world.crash(0);
+    world.start().await.0.shutdown().await;
     assert_refused(&with_database(world, true).0, "permission denied").await;
 }
 

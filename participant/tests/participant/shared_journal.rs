@@ -237,8 +237,8 @@ impl SharedJournal for Journal {
 }
 
 impl ResourceManager for Journal {
-    /// Answers ReadOnly to `read`, No to `no`, and Yes to any other operation. Before it checks for the promise of another process, it
-    /// answers a transient No to `busy` and Yes to `unchecked`, and panics on `panic`.
+    /// Answers ReadOnly to `read`, No to `no`, and Yes to any other operation; `no redo` gets an empty redo. Before it checks for the
+    /// promise of another process, it answers a transient No to `busy` and Yes to `unchecked`, and panics on `panic`.
     async fn prepare(
         &self,
         transaction: TransactionId,
@@ -257,6 +257,7 @@ impl ResourceManager for Journal {
         }
         Ok(match &operation[..] {
             b"read" => Preparation::ReadOnly,
+            b"no redo" => Preparation::Yes { redo: Bytes::new() },
             b"no" => Preparation::No {
                 reason: "refused".to_owned(),
             },

@@ -6,27 +6,35 @@ use futures::future::BoxFuture;
 use mysql_async::prelude::Queryable as _;
 use mysql_async::{Row, from_row_opt};
 use unanimo_participant::database::BINDINGS;
-use unanimo_participant::{Binding, BindingTable, ResourceError};
+use unanimo_participant::{Binding, BindingTable, ResourceError, TransactionId};
 
-use crate::branch::database::Database;
 use crate::checks::{CREATE_BINDINGS, ServerError, create_table, with_check_timeout};
 use crate::connections::deadline::{try_with_timeout, unavailable, with_timeout};
 use crate::connections::failure::NO_TABLE;
 use crate::connections::session::BEGIN;
+use crate::sweep::PromiseSource;
 
-pub(crate) struct Bindings(pub(crate) Arc<Database>);
+pub(crate) struct Bindings<S>(pub(crate) Arc<S>);
 
-impl BindingTable for Bindings {
+impl<S: PromiseSource> BindingTable for Bindings<S> {
+    fn is_promise_lost(&self, transaction: TransactionId) -> BoxFuture<'_, Result<bool, ResourceError>> {
+        Box::pin(async move {
+            // The mark is read second, because a commit in between replaces the promise by it.
+            Ok(!self.0.list().await?.contains(&transaction)
+                && !self.0.database().has_mark(transaction).await?)
+        })
+    }
+
     fn open(&self) -> BoxFuture<'_, Result<Option<Binding>, ResourceError>> {
         Box::pin(async {
             // Avoids the pools, because their first use kills the connections of earlier runs.
-            let mut connection = self.0.target().connect().await.map_err(unavailable)?;
+            let mut connection = self.0.database().target().connect().await.map_err(unavailable)?;
             let created = with_check_timeout(create_table(&mut connection, BINDINGS, CREATE_BINDINGS)).await;
             created.map_err(|error| match error {
                 ServerError::Query(_) => unavailable(error),
                 refused => ResourceError::failed(refused),
             })?;
-            let select = Binding::select_sql(&self.0.names().owner());
+            let select = Binding::select_sql(&self.0.database().names().owner());
             let row = with_timeout(connection.query_first(select)).await?;
             // Ignores a failed disconnect, because the socket closes either way.
             let _ = with_timeout(connection.disconnect()).await;
@@ -36,11 +44,11 @@ impl BindingTable for Bindings {
 
     fn advance(&self, binding: Binding) -> BoxFuture<'_, Result<Option<Binding>, ResourceError>> {
         let advance = binding.advance_sql(
-            &self.0.names().owner(),
+            &self.0.database().names().owner(),
             "on duplicate key update version = version",
         );
         Box::pin(async move {
-            let session = self.0.begin_finishing(BEGIN).await?;
+            let session = self.0.database().begin_finishing(BEGIN).await?;
             let mut rows = match with_timeout(session.rows(&advance)).await? {
                 Err(failure) if failure.is_refusal(NO_TABLE) => Vec::new(),
                 rows => rows?,

@@ -56,6 +56,7 @@ pub struct MariaDbOptions {
 impl MariaDbOptions {
     /// Options with the defaults, for the participant with these options.
     pub fn new(url: impl Into<String>, participant: &ParticipantOptions) -> Self {
+        participant.expect_database();
         Self {
             url: url.into(),
             issuers: None,

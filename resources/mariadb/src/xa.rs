@@ -211,6 +211,6 @@ impl ResourceManager for Xa {
     }
 
     fn binding_table(&self) -> Option<Arc<dyn BindingTable>> {
-        Some(Arc::new(Bindings(Arc::clone(self.branches.database()))))
+        Some(Arc::new(Bindings(Arc::clone(&self.branches))))
     }
 }

@@ -66,6 +66,7 @@ pub struct PostgresOptions {
 impl PostgresOptions {
     /// Options with the defaults, for the participant with these options.
     pub fn new(url: impl Into<String>, participant: &ParticipantOptions) -> Self {
+        participant.expect_database();
         Self {
             url: url.into(),
             cluster: participant.cluster.clone(),

@@ -3,8 +3,8 @@
 use std::error::Error;
 
 /// The mutants of the protocol. Omitted are those in code that the simulator replaces or lacks: M2, M20 and M26 (the journal), M9 to M11,
-/// M24, M28 and M34 (Raft), M30 (faults of real processes), M32 and M33 (a node's tasks and its log), M36 (holds in databases), and M37
-/// and M38 (numbered calls). M27 (backoff) is left to unit tests.
+/// M24, M28 and M34 (Raft), M30 (faults of real processes), M32 and M33 (a node's tasks and its log), M36 (holds in databases), M37 and
+/// M38 (numbered calls), and M41 and M42 (an administrator's slips). M27 (backoff) is left to unit tests.
 #[cfg(feature = "mutants")]
 const PROTOCOL_MUTANTS: [&str; 22] = [
     "M1", "M3", "M4", "M5", "M6", "M7", "M8", "M12", "M13", "M14", "M15", "M16", "M17", "M18", "M19", "M21",

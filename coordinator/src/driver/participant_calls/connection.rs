@@ -174,6 +174,12 @@ impl ParticipantConnection {
         described.map(Response::into_inner)
     }
 
+    /// Asks the process for its generation, and whether it can write.
+    pub(super) async fn probe(&self, request: v1::ProbeRequest) -> Result<v1::ProbeReply, Status> {
+        let request = to_request(request, MetadataMap::new());
+        self.client.clone().probe(request).await.map(Response::into_inner)
+    }
+
     /// Sends a call over the stream. `listener` receives the answer together with `number`. None if the stream cannot take the call; the
     /// caller then uses [`call`](Self::call).
     pub(super) fn send(

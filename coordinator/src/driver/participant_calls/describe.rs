@@ -1,11 +1,12 @@
-//! Queries to participants for operators: the state of a branch, and whether a participant runs at all.
+//! Queries to participants: the state of a branch, and whether a participant runs at all.
 
 use std::time::Duration;
 
 use futures::future::join_all;
 use tokio::time::{sleep, timeout};
+use unanimo_core::succession::ProbeResult;
 use unanimo_core::table::Addresses;
-use unanimo_core::{ParticipantId, TransactionId};
+use unanimo_core::{Generation, ParticipantId, TransactionId};
 use unanimo_proto::v1::{self, lock_holder::Holder};
 use unanimo_proto::{ErrorReason, reason_of};
 
@@ -21,6 +22,8 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 /// machine.
 const STOPPED_AFTER: Duration = Duration::from_secs(20);
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
+/// Timeout of a probe: half the timeout of the registration that waits for it.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum number of lock holders in a reply.
 const MAX_HOLDERS: usize = 16;
 
@@ -75,6 +78,28 @@ impl Participants {
             timeout(STOPPED_AFTER, probing).await == Ok(true)
         });
         join_all(probes).await.contains(&true)
+    }
+
+    /// Probes each address, on a new connection: an old one may lead to a process that has died.
+    pub(crate) async fn probe(&self, participant: &ParticipantId, addresses: &Addresses) -> Vec<ProbeResult> {
+        let probes = addresses.iter().map(|address| async move {
+            let Ok(connection) = self.connect(participant, address, None) else {
+                return ProbeResult::Unfit;
+            };
+            let request = v1::ProbeRequest {
+                cluster: self.cluster.to_string(),
+                participant: participant.to_string(),
+            };
+            match timeout(PROBE_TIMEOUT, connection.probe(request)).await {
+                Ok(Ok(reply)) if reply.can_write => ProbeResult::Writes(Generation(reply.generation)),
+                Ok(Err(error)) if is_without_reply(&error) && !is_connection_refused(&error) => {
+                    ProbeResult::Silent
+                }
+                Ok(_) => ProbeResult::Unfit,
+                Err(_) => ProbeResult::Silent,
+            }
+        });
+        join_all(probes).await
     }
 
     fn branch_request(

@@ -195,6 +195,16 @@ impl Admin for AuditedAdmin {
         running.end(self.admin.accept_participants(request).await).await
     }
 
+    async fn admit_generation(
+        &self,
+        request: Request<v1::AdmitGenerationRequest>,
+    ) -> GrpcResult<v1::AdmitGenerationReply> {
+        let (participant, generation) = (&request.get_ref().participant, &request.get_ref().generation);
+        let arguments = format!("participant={participant} generation={generation}");
+        let running = self.begin(Call::AdmitGeneration, &request, &arguments);
+        running.end(self.admin.admit_generation(request).await).await
+    }
+
     async fn remove_participant(
         &self,
         request: Request<v1::RemoveParticipantRequest>,

@@ -170,6 +170,19 @@ impl AdminService {
         Ok(Response::new(v1::AcceptParticipantsReply { cluster }))
     }
 
+    async fn admit_generation(
+        &self,
+        request: Request<v1::AdmitGenerationRequest>,
+    ) -> GrpcResult<v1::AdmitGenerationReply> {
+        let request = request.into_inner();
+        self.check(&request.cluster)?;
+        let participant = ParticipantId::new(&request.participant).map_err(MalformedMessage::from)?;
+        let admitted = self.driver.admit_generation(participant, &request.generation);
+        admitted.map_err(setting_error_status)?;
+        let cluster = self.cluster();
+        Ok(Response::new(v1::AdmitGenerationReply { cluster }))
+    }
+
     async fn remove_participant(
         &self,
         request: Request<v1::RemoveParticipantRequest>,

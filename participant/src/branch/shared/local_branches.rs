@@ -28,6 +28,13 @@ impl LocalBranches {
         self.cached(entry).needs_lookup(input, now)
     }
 
+    /// See [`CachedBranch::expects_promise`].
+    pub(super) fn expects_promise(&self, transaction: TransactionId, input: &BranchInput) -> bool {
+        self.branches.inspect(transaction, |known| {
+            known.is_some_and(|known| self.cached(known).expects_promise(input))
+        })
+    }
+
     /// Applies the watermark of the last lookup, because another process may have closed ids since the last heartbeat.
     pub(super) fn raise_watermark(&self) {
         self.branches.raise_watermark(self.shared.closed());

@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::timeout;
 use unanimo_core::participant::{
-    Adoption, Backoff, JournaledBranch, Route, after_adoption, route, shared_commit_witness,
+    Adoption, Backoff, JournaledBranch, Route, after_adoption, route, shared_commit_witness, without_promise,
 };
 use unanimo_core::table::{ClusterIdentity, Witness};
 use unanimo_core::{Branch, BranchInput, SharedPromise, TransactionId};
@@ -121,40 +121,41 @@ impl Lookups {
 
     async fn read<'a>(&'a self, lookup: &mut MessageLookup<'a>) -> Option<LookupStep> {
         let (transaction, generation) = (lookup.transaction, self.shared.generation());
+        let expects_promise = self.local.expects_promise(transaction, lookup.input);
         let found = self.journal.find(transaction).await?;
         if matches!(found, JournaledBranch::Closed) {
             self.local.raise_watermark();
         }
         self.local.release_superseded(transaction, &found);
-        Some(
-            match route(found, lookup.input, &self.local.branch(transaction)) {
-                Route::Local => LOCAL_BRANCH,
-                Route::DropPromise => {
-                    self.local.forget_outdated(transaction);
-                    LOCAL_BRANCH
+        let local = self.local.branch(transaction);
+        Some(match route(found, lookup.input, &local, expects_promise) {
+            Route::PromiseLost => LookupStep::Answer(AnswerSource::Detached(without_promise(transaction))),
+            Route::Local => LOCAL_BRANCH,
+            Route::DropPromise => {
+                self.local.forget_outdated(transaction);
+                LOCAL_BRANCH
+            }
+            Route::Detached(branch) => {
+                self.local.forget_outdated(transaction);
+                LookupStep::Answer(AnswerSource::Detached(branch))
+            }
+            Route::Refuse(committed) => {
+                self.local.remember_committed(committed);
+                LOCAL_BRANCH
+            }
+            Route::SyncCommit => {
+                match shared_commit_witness(generation, self.journal.sync_commits().await?) {
+                    Some(witness) => LookupStep::Answer(AnswerSource::Journal(witness)),
+                    None => LookupStep::ReadAgainAfter(POLL_INTERVAL),
                 }
-                Route::Detached(branch) => {
-                    self.local.forget_outdated(transaction);
-                    LookupStep::Answer(AnswerSource::Detached(branch))
-                }
-                Route::Refuse(committed) => {
-                    self.local.remember_committed(committed);
-                    LOCAL_BRANCH
-                }
-                Route::SyncCommit => {
-                    match shared_commit_witness(generation, self.journal.sync_commits().await?) {
-                        Some(witness) => LookupStep::Answer(AnswerSource::Journal(witness)),
-                        None => LookupStep::ReadAgainAfter(POLL_INTERVAL),
-                    }
-                }
-                Route::Adopt(promise) => self.handle_promise(lookup, promise).await?,
-                Route::Forward(holder) => self.forward(lookup, &holder).await,
-                Route::ReadAgain => {
-                    lookup.permit = None;
-                    LookupStep::ReadAgainAfter(POLL_INTERVAL)
-                }
-            },
-        )
+            }
+            Route::Adopt(promise) => self.handle_promise(lookup, promise).await?,
+            Route::Forward(holder) => self.forward(lookup, &holder).await,
+            Route::ReadAgain => {
+                lookup.permit = None;
+                LookupStep::ReadAgainAfter(POLL_INTERVAL)
+            }
+        })
     }
 
     async fn forward(&self, lookup: &mut MessageLookup<'_>, holder: &str) -> LookupStep {

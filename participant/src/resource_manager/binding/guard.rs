@@ -1,22 +1,22 @@
 //! Checks the binding before recovery, and advances it after the registration, periodically, and at a shutdown.
 
-use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use futures::FutureExt as _;
 use tokio::sync::Mutex;
-use unanimo_core::error_chain;
+use unanimo_core::TransactionId;
 
 use super::file::{BindingFile, BindingFileError};
 use super::table::{Binding, BindingTable};
 use crate::lifecycle::Lifecycle;
 use crate::resource_manager::supervisor::CallSupervisor;
 use crate::statistics::Counters;
-use crate::{ParticipantOptions, ResourceError, StopReason};
+use crate::{ParticipantOptions, StopReason};
 
 #[derive(Clone, Copy)]
 enum BindingState {
-    /// The check has not run yet, or the table is inaccessible.
+    /// The check has not run yet.
     Unchecked,
     /// The cluster has not confirmed the folder yet.
     Checked(Binding),
@@ -33,6 +33,10 @@ pub(crate) struct BindingGuard {
     lifecycle: Arc<Lifecycle>,
     counters: Arc<Counters>,
     state: Mutex<BindingState>,
+    /// The binding after the first advance, for writes that must not wait for `state`.
+    first_bound: OnceLock<Binding>,
+    /// Whether the database has shown the promise after a Yes of this start.
+    has_seen_promise: AtomicBool,
 }
 
 impl BindingGuard {
@@ -52,6 +56,8 @@ impl BindingGuard {
             lifecycle: Arc::clone(lifecycle),
             counters: Arc::clone(counters),
             state: Mutex::new(BindingState::Unchecked),
+            first_bound: OnceLock::new(),
+            has_seen_promise: AtomicBool::new(false),
         }
     }
 
@@ -60,22 +66,12 @@ impl BindingGuard {
         let binding = self
             .stop_on_error(self.file.read().await)?
             .unwrap_or_else(Binding::random);
-        let open = || {
-            let opened = self.table.open().map(|opened| match opened {
-                // An unbound folder starts without access to the table, so that an upgrade needs no new privilege.
-                Err(ResourceError::Failed { source }) if binding.is_unbound() => Ok(Err(source)),
-                opened => opened.map(Ok),
-            });
-            opened.boxed()
-        };
-        match self.supervisor.retry_until_done("read binding", open).await? {
-            Ok(None) if binding.is_unbound() => {}
-            Ok(row) => _ = self.compare(binding, row)?,
-            Err(error) => {
-                let (participant, error) = (&self.options.name, error_chain(&*error));
-                tracing::warn!(%participant, %error, "cannot bind the data folder to the database; a wrong database goes undetected");
-                return Some(());
-            }
+        let opened = self
+            .supervisor
+            .retry_until_done("read binding", || self.table.open());
+        match opened.await? {
+            None if binding.is_unbound() => {}
+            row => _ = self.compare(binding, row)?,
         }
         *self.state.lock().await = BindingState::Checked(binding);
         Some(())
@@ -123,7 +119,44 @@ impl BindingGuard {
             .retry_until_done("advance binding", || self.table.advance(binding));
         let binding = self.compare(binding, row.await?)?;
         self.stop_on_error(self.file.write(binding).await)?;
+        self.first_bound.get_or_init(|| binding);
         Some(BindingState::Bound { binding, commits })
+    }
+
+    /// Makes one attempt to write to the database, and returns whether it is the folder's and has taken the write. Only the database's
+    /// version rises, as when a crash interrupts an advance.
+    pub(crate) async fn try_write(&self) -> bool {
+        match self.first_bound.get() {
+            Some(binding) => {
+                (self.table.advance(*binding).await).is_ok_and(|row| binding.compare(row).is_ok())
+            }
+            // A generation must not claim the database before the cluster has confirmed it.
+            None => true,
+        }
+    }
+
+    /// Calls [`BindingTable::is_promise_lost`] until it answers.
+    pub(crate) async fn is_promise_lost(&self, transaction: TransactionId) -> Option<bool> {
+        let check = || self.table.is_promise_lost(transaction);
+        self.supervisor
+            .retry_for(transaction, "check promise", check)
+            .await
+    }
+
+    /// Whether a Yes of the resource manager has left no promise in the database, as happens if a wrapper does not forward `vote`. Asks
+    /// only until the database has shown one promise.
+    pub(crate) async fn is_empty_yes(&self, transaction: TransactionId) -> Option<bool> {
+        if self.has_seen_promise.load(Ordering::Relaxed) {
+            return Some(false);
+        }
+        let check = async { self.table.is_promise_lost(transaction).await };
+        let is_lost = self
+            .supervisor
+            .try_once(transaction, "check promise", check)
+            .await?;
+        self.has_seen_promise
+            .fetch_or(is_lost == Some(false), Ordering::Relaxed);
+        Some(is_lost == Some(true))
     }
 
     fn compare(&self, binding: Binding, row: Option<Binding>) -> Option<Binding> {

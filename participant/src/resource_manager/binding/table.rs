@@ -3,7 +3,7 @@
 use futures::future::BoxFuture;
 use thiserror::Error;
 
-use crate::ResourceError;
+use crate::{ResourceError, TransactionId};
 
 /// The name of the table, whose columns are `participant`, `folder` and `version`.
 pub const BINDINGS: &str = "unanimo_bindings";
@@ -103,7 +103,8 @@ pub(super) enum BindingMismatch {
     OldCopy { found: i64, expected: i64 },
 }
 
-/// A participant's row in the table of bindings.
+/// The checks of a database that belongs to a data folder: the participant's row in the table of bindings, and the promises that the
+/// folder's journal relies on.
 pub trait BindingTable: Send + Sync + 'static {
     /// Creates the table if it is missing, and reads the row. Must not end sessions, which may belong to another folder's process.
     /// [`ResourceError::Failed`] means that the database user may not create or use the table.
@@ -112,4 +113,8 @@ pub trait BindingTable: Send + Sync + 'static {
     /// Durably raises the row's version if the row matches the folder's binding, and returns the row, changed or not. Inserts a missing
     /// row only for version 0. Returns None if the table is missing, as after the restore of an old backup.
     fn advance(&self, binding: Binding) -> BoxFuture<'_, Result<Option<Binding>, ResourceError>>;
+
+    /// Whether the database has neither the promise of a transaction nor its commit, as after a rollback by hand. The participant asks
+    /// before it repeats a Yes.
+    fn is_promise_lost(&self, transaction: TransactionId) -> BoxFuture<'_, Result<bool, ResourceError>>;
 }

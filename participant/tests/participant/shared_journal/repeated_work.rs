@@ -307,3 +307,18 @@ async fn a_committed_transaction_gets_a_yes_whenever_its_deadline_passes() {
         );
     }
 }
+
+#[tokio::test]
+async fn work_with_an_empty_redo_does_not_roll_back_the_promise_of_a_peer() {
+    let (world, journal, repeated) = (World::new(), Journal::new(), transaction(2));
+    let [promised, ..] = journal_states(&world).await;
+    let (participant, peer) = start(&world.coordinator, journal.clone()).await;
+    join(&world, &participant, repeated, "no redo").await.unwrap();
+    journal
+        .promises
+        .lock()
+        .unwrap()
+        .insert(repeated, promised.clone());
+    peer.commit_wire(commit(repeated)).await.unwrap();
+    assert_eq!(journal.promises.lock().unwrap().get(&repeated), Some(&promised));
+}

@@ -24,6 +24,8 @@ mod lockout;
 mod log;
 mod logged_faults;
 mod processes;
+#[path = "../../../postgres/tests/postgres/promise_rules.rs"]
+mod promise_rules;
 #[path = "../../../postgres/tests/postgres/reader.rs"]
 mod reader;
 mod reads_after_commit;

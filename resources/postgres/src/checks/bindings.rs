@@ -5,7 +5,7 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use tokio_postgres::error::SqlState;
 use unanimo_participant::database::BINDINGS;
-use unanimo_participant::{Binding, BindingTable, ResourceError};
+use unanimo_participant::{Binding, BindingTable, ResourceError, TransactionId};
 
 use super::failover::FailoverCheck;
 use super::start::StartCheck;
@@ -14,6 +14,8 @@ use crate::connections::connection::column;
 use crate::connections::driver::Driver;
 use crate::connections::failure::has_code;
 use crate::marks::FORCE_SYNCHRONOUS_COMMIT;
+use crate::promise_kind::PromiseKind;
+use crate::reservation_table::has_reserved;
 use crate::server::Server;
 
 pub(crate) struct Bindings<D: Driver> {
@@ -70,6 +72,20 @@ impl<D: Driver> BindingTable for Bindings<D> {
             // A higher version on a server that lacks commits would make the complete data look like an old copy.
             self.failover.check_server().await?;
             self.query(&durably).await
+        })
+    }
+
+    fn is_promise_lost(&self, transaction: TransactionId) -> BoxFuture<'_, Result<bool, ResourceError>> {
+        Box::pin(async move {
+            Ok(!match self.start.kind() {
+                PromiseKind::Reserved => has_reserved(&self.server, transaction).await?,
+                // The mark is read second, because a commit in between replaces the prepared transaction by it.
+                PromiseKind::Prepared => {
+                    let prepared = self.server.prepared().await?;
+                    prepared.iter().any(|one| one.transaction == transaction)
+                        || self.server.has_mark(transaction).await?
+                }
+            })
         })
     }
 }

@@ -11,7 +11,7 @@ use crate::cluster::Shop;
 use crate::support::{TIMEOUT, World, transaction};
 
 /// Starts a participant once its predecessor has released the folder, and waits for its registration.
-async fn start(
+pub(crate) async fn start(
     options: &ParticipantOptions,
     manager: impl ResourceManager + Clone,
 ) -> Result<Participant, StartError> {

@@ -4,6 +4,7 @@ use unanimo_participant::{Binding, ParticipantOptions, ResourceError, ResourceMa
 use unanimo_postgres::{Postgres, PostgresOptions};
 
 use crate::binding_rules::check_bindings;
+use crate::promise_rules::{check_repeated_yes, check_wrappers};
 use crate::support::{Plan, Plans, TIMEOUT, World, commit, run, take_seat, yes};
 
 async fn run_sql(world: &World, sql: &str) {
@@ -85,4 +86,42 @@ async fn bindings_without_their_primary_key_are_unavailable() {
         matches!(opened, Err(ResourceError::Unavailable { .. })),
         "{opened:?}"
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_yes_is_not_repeated_after_rollback_prepared() {
+    let roll_back = async |world: &World| {
+        let find = format!(
+            "select gid from pg_prepared_xacts where gid like '%/{}/%'",
+            world.name
+        );
+        let gid: String = world.client.query_one(&find, &[]).await.unwrap().get(0);
+        run_sql(world, &format!("rollback prepared '{gid}'")).await;
+    };
+    for case in [("revoked_yes", true), ("revoked_yes_shared", false)] {
+        check_repeated_yes(case, take_seat(1), roll_back, async |url, options| {
+            connect(url, options).await.operation(run)
+        })
+        .await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_yes_is_not_repeated_after_its_postgres_reservation_is_deleted() {
+    let plan = Plan::new([&["insert into seats values (1, 'a')"], &[], &[]]);
+    let delete = async |world: &World| run_sql(world, "delete from unanimo_reservations").await;
+    for case in [("unreserved", true), ("unreserved_shared", false)] {
+        check_repeated_yes(case, plan.bytes(), delete, async |url, options| {
+            connect(url, options).await.reservation(Plans)
+        })
+        .await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_wrapper_loses_no_check_of_postgres() {
+    check_wrappers("wrapped", take_seat(1), async |url, options| {
+        connect(url, options).await.operation(run)
+    })
+    .await;
 }

@@ -54,6 +54,7 @@ mod overload;
 mod pipelined_statements;
 mod pooled_processes;
 mod processes;
+mod promise_rules;
 mod promises;
 mod reader;
 mod reads_after_commit;
@@ -61,6 +62,7 @@ mod records;
 mod reserving_processes;
 mod settings;
 mod silent_servers;
+mod staging_copies;
 mod sweeps;
 mod why;
 

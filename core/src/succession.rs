@@ -1,0 +1,172 @@
+//! Decides when a new generation of a participant may replace the registered one.
+//!
+//! A copy of a participant's data, such as a database dump in a staging environment, starts with a higher generation and a complete
+//! journal, so the decision table would register it, and fence the original. So the leader first probes the registered addresses, and the
+//! new generation waits while a process of the registered one answers and can write to its database.
+//!
+//! This protects availability, and depends on timeouts. Safety rests on R11 alone: the votes of only one generation count.
+
+use std::time::Duration;
+
+use crate::Generation;
+use crate::mutants::{self, Mutant};
+use crate::table::Witness;
+
+/// How long a new generation waits for a registered process that has never answered a probe. It delays a participant that has moved from a
+/// dead machine to another address.
+const SILENT_AT_FIRST: Duration = Duration::from_secs(5);
+
+/// How long it waits for a process that has answered earlier. A copy retries for as long as it runs, and must not get in through a pause.
+const SILENT_AFTER_ANSWER: Duration = Duration::from_secs(30);
+
+/// The number of waiting generations that the leader remembers for an operator (R14).
+const MAX_WAITING: usize = 8;
+
+/// The result of probing one registered address.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ProbeResult {
+    /// A process of this generation runs there, and can write.
+    Writes(Generation),
+    /// No process serves the participant there, or it cannot write.
+    Unfit,
+    /// No answer has arrived in time.
+    Silent,
+}
+
+/// Why a new generation waits. Each variant has the index of the probe.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Obstacle {
+    /// A process of the registered generation answers, and can write.
+    Running(usize),
+    /// A registered process may still run.
+    Silent(usize),
+}
+
+/// Whether the table would replace the `registered` generation by the `offered` one, so that the registered processes are probed first.
+pub fn would_replace(registered: Witness, offered: Witness) -> bool {
+    offered.generation > registered.generation && offered.position >= registered.position
+}
+
+/// What a leader knows about the would-be successors of one registered generation. A new leader starts afresh.
+#[derive(Clone, Debug)]
+pub struct Succession {
+    registered: Generation,
+    /// Until when a silent process counts as running.
+    patience_until: Duration,
+    /// Oldest first.
+    waiting: Vec<Generation>,
+    admitted: Option<Generation>,
+}
+
+impl Succession {
+    /// Begins when the first successor registers. All times are those of one monotonic clock.
+    pub fn new(registered: Generation, now: Duration) -> Self {
+        Self {
+            registered,
+            patience_until: now + SILENT_AT_FIRST,
+            waiting: Vec::new(),
+            admitted: None,
+        }
+    }
+
+    /// The generation that the others would replace.
+    pub fn registered(&self) -> Generation {
+        self.registered
+    }
+
+    /// The generations that were last told to wait.
+    pub fn waiting(&self) -> &[Generation] {
+        &self.waiting
+    }
+
+    /// Lets this generation register regardless of the probes, at an operator's command.
+    pub fn admit(&mut self, generation: Generation) {
+        self.admitted = Some(generation);
+    }
+
+    /// Decides on a registration, given a probe of each registered address.
+    ///
+    /// # Errors
+    ///
+    /// The reason why the `offered` generation has to wait.
+    pub fn check(
+        &mut self,
+        offered: Generation,
+        probes: &[ProbeResult],
+        now: Duration,
+    ) -> Result<(), Obstacle> {
+        if self.admitted == Some(offered) || mutants::is_on(Mutant::M42) {
+            return Ok(());
+        }
+        let find = |wanted| probes.iter().position(|probe| *probe == wanted);
+        let obstacle = match (
+            find(ProbeResult::Writes(self.registered)),
+            find(ProbeResult::Silent),
+        ) {
+            (Some(running), _) => {
+                self.patience_until = now + SILENT_AFTER_ANSWER;
+                Obstacle::Running(running)
+            }
+            // The registered processes have moved on themselves, as after a restart of their database.
+            (None, _) if find(ProbeResult::Writes(offered)).is_some() => return Ok(()),
+            (None, Some(silent)) if now < self.patience_until => Obstacle::Silent(silent),
+            (None, _) => return Ok(()),
+        };
+        self.waiting.retain(|known| *known != offered);
+        if self.waiting.len() == MAX_WAITING {
+            self.waiting.remove(0);
+        }
+        self.waiting.push(offered);
+        Err(obstacle)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::ProbeResult::{Silent, Unfit, Writes};
+    use super::*;
+
+    const OLD: Generation = Generation(1);
+    const NEW: Generation = Generation(2);
+
+    fn second(n: u64) -> Duration {
+        Duration::from_secs(n)
+    }
+
+    #[test]
+    fn a_new_generation_waits_only_for_a_process_that_may_still_write() {
+        for (probes, at, expected) in [
+            (&[][..], 0, Ok(())),
+            (&[Unfit], 0, Ok(())),
+            (&[Unfit, Writes(OLD)], 99, Err(Obstacle::Running(1))),
+            (&[Writes(NEW), Writes(OLD)], 0, Err(Obstacle::Running(1))),
+            (&[Writes(NEW), Silent], 0, Ok(())),
+            (&[Unfit, Silent], 4, Err(Obstacle::Silent(1))),
+            (&[Unfit, Silent], 5, Ok(())),
+        ] {
+            let found = Succession::new(OLD, second(0)).check(NEW, probes, second(at));
+            assert_eq!(found, expected, "{probes:?} after {at} s");
+        }
+    }
+
+    #[test]
+    fn a_pause_of_a_process_that_has_answered_lets_no_copy_in() {
+        let mut succession = Succession::new(OLD, second(0));
+        assert!(succession.check(NEW, &[Writes(OLD)], second(100)).is_err());
+        assert!(succession.check(NEW, &[Silent], second(129)).is_err());
+        assert!(succession.check(NEW, &[Silent], second(130)).is_ok());
+    }
+
+    #[test]
+    fn an_operator_admits_one_of_the_waiting_generations() {
+        let mut succession = Succession::new(OLD, second(0));
+        let all: Vec<Generation> = (2..12).map(Generation).collect();
+        for copy in all.iter().chain(&all) {
+            assert!(succession.check(*copy, &[Writes(OLD)], second(0)).is_err());
+        }
+        assert_eq!(succession.waiting(), &all[2..]);
+        succession.admit(all[5]);
+        assert!(succession.check(all[4], &[Writes(OLD)], second(0)).is_err());
+        assert!(succession.check(all[5], &[Writes(OLD)], second(0)).is_ok());
+    }
+}
