@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, ValueEnum};
 pub(crate) use local_processes::ServerError as DatabaseError;
-use local_processes::{MariaDbServer, PostgresServer};
+use local_processes::{Flavor, MariaDbServer, PostgresServer};
 
 /// Maximum branches in flight at a bank that uses PostgreSQL. The server needs one prepared-transaction slot for each.
 pub(crate) const IN_FLIGHT: usize = 1024;
@@ -94,7 +94,8 @@ impl Storage {
             }
             Self::MariaDb => {
                 // The server's default. `MariaDbServer` would set a smaller size, for tests.
-                let server = MariaDbServer::start(&folder, &[("innodb-log-file-size", "96M")])?;
+                let server =
+                    MariaDbServer::start_as(Flavor::MariaDb, &folder, &[("innodb-log-file-size", "96M")])?;
                 Some(DatabaseServer::MariaDb(server))
             }
         })

@@ -11,6 +11,7 @@ use local_processes::duration;
 use unanimo_core::{Address, ClusterId, IdError};
 
 use crate::banks::bank_process::BankConfig;
+use crate::database::Product;
 use crate::harness::cluster::CLUSTER;
 use crate::harness::tls_change::TlsChange;
 use crate::workload::input::MAX_ROWS;
@@ -46,13 +47,13 @@ impl Arguments {
     }
 
     fn validate(self) -> Result<Self, clap::Error> {
-        let has_database = !self.run.on_postgres().is_empty() || !self.run.on_mariadb().is_empty();
+        let has_database = !self.run.databases().is_empty();
         if self.run.kill_database_every.is_some() && !has_database {
-            let problem = "--kill-database-every needs a database: use it with --bank-north or --bank-south, and postgres or mariadb";
+            let problem = "--kill-database-every needs a database: use it with --bank-north or --bank-south, and postgres, mariadb or mysql";
             return Err(Self::command().error(ErrorKind::MissingRequiredArgument, problem));
         }
         if self.run.bank_processes.is_some() && !has_database {
-            let problem = "--bank-processes needs a database: use it with --bank-north or --bank-south, and postgres or mariadb";
+            let problem = "--bank-processes needs a database: use it with --bank-north or --bank-south, and postgres, mariadb or mysql";
             return Err(Self::command().error(ErrorKind::MissingRequiredArgument, problem));
         }
         Ok(self)
@@ -86,7 +87,7 @@ pub(crate) struct RunArguments {
     /// Take the answer to a transfer once it is decided, instead of once the banks have applied it.
     #[arg(long, conflicts_with = "tls_change")]
     pub(crate) early_answer: bool,
-    /// Where bank-north keeps its accounts. With postgres and mariadb the program starts a private server.
+    /// Where bank-north keeps its accounts. With postgres, mariadb and mysql the program starts a private server.
     #[arg(long, value_name = "STORAGE", default_value = "embedded")]
     pub(crate) bank_north: Storage,
     /// Where bank-south keeps its accounts.
@@ -165,26 +166,24 @@ pub(crate) enum Storage {
     Postgres,
     /// In a MariaDB server.
     Mariadb,
+    /// In a MySQL server.
+    Mysql,
 }
 
 impl RunArguments {
-    /// The banks on PostgreSQL.
-    pub(crate) fn on_postgres(&self) -> Vec<BankName> {
-        self.on(Storage::Postgres)
-    }
-
-    /// The banks on MariaDB.
-    pub(crate) fn on_mariadb(&self) -> Vec<BankName> {
-        self.on(Storage::Mariadb)
-    }
-
-    fn on(&self, one: Storage) -> Vec<BankName> {
+    /// The banks that have a database, each with its product.
+    pub(crate) fn databases(&self) -> Vec<(BankName, Product)> {
+        let with_product = |(bank, storage)| match storage {
+            Storage::Embedded => None,
+            Storage::Postgres => Some((bank, Product::Postgres)),
+            Storage::Mariadb => Some((bank, Product::MariaDb)),
+            Storage::Mysql => Some((bank, Product::MySql)),
+        };
         let storages = [
             (BankName::North, self.bank_north),
             (BankName::South, self.bank_south),
         ];
-        let on_it = storages.into_iter().filter(|(_, storage)| *storage == one);
-        on_it.map(|(bank, _)| bank).collect()
+        storages.into_iter().filter_map(with_product).collect()
     }
 }
 
@@ -238,7 +237,7 @@ pub(crate) struct BankArguments {
     cluster: ClusterId,
     #[arg(long, group = "database")]
     postgres: Option<String>,
-    #[arg(long, group = "database")]
+    #[arg(long, alias = "mysql", group = "database")]
     mariadb: Option<String>,
     #[arg(long, requires = "database")]
     shares_journal: bool,
@@ -356,7 +355,7 @@ mod tests {
             ),
             (
                 &["--bank-north", "sqlite"],
-                "[possible values: embedded, postgres, mariadb]",
+                "[possible values: embedded, postgres, mariadb, mysql]",
             ),
             (&["--audit-every", "1ms"], "use a time from 20ms to 1h"),
             (

@@ -122,8 +122,7 @@ async fn transfer(arguments: RunArguments) -> Result<ExitCode, AnyError> {
         schedule: schedule(&arguments),
         tls_change: arguments.tls_change,
         audit_every: arguments.audit_every,
-        on_postgres: arguments.on_postgres(),
-        on_mariadb: arguments.on_mariadb(),
+        databases: arguments.databases(),
         bank_processes: arguments.bank_processes,
         alerts: arguments.alerts,
         folder: folder.path().to_owned(),
@@ -176,7 +175,7 @@ async fn conclude(
 }
 
 fn schedule(arguments: &RunArguments) -> Schedule {
-    let on_database = [arguments.on_postgres(), arguments.on_mariadb()].concat();
+    let on_database: Vec<_> = arguments.databases().into_iter().map(|(bank, _)| bank).collect();
     let RunArguments {
         kill_leader_every,
         kill_bank_every,

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use local_processes::{MariaDbServer, PostgresServer};
+use local_processes::{Flavor, MariaDbServer, PostgresServer};
 use thiserror::Error;
 use unanimo_core::TransactionId;
 use unanimo_mariadb::mysql_async::prelude::Queryable as _;
@@ -32,6 +32,17 @@ pub enum Product {
     Postgres,
     /// MariaDB.
     MariaDb,
+    /// MySQL.
+    MySql,
+}
+
+impl From<Flavor> for Product {
+    fn from(flavor: Flavor) -> Self {
+        match flavor {
+            Flavor::MariaDb => Self::MariaDb,
+            Flavor::MySql => Self::MySql,
+        }
+    }
 }
 
 impl fmt::Display for Product {
@@ -39,6 +50,7 @@ impl fmt::Display for Product {
         f.write_str(match self {
             Self::Postgres => "postgres",
             Self::MariaDb => "mariadb",
+            Self::MySql => "mysql",
         })
     }
 }
@@ -167,7 +179,7 @@ impl Database {
         )
     }
 
-    /// The number of transactions that the database still has prepared (PostgreSQL) or holds reservations for (MariaDB: a lower bound).
+    /// The number of transactions that the database still has prepared (PostgreSQL) or holds reservations for (otherwise; a lower bound).
     pub async fn prepared(&self) -> Result<u64, DatabaseError> {
         let count = async |from: &str| {
             let rows = self.query(&format!("select count(*) from {from}")).await?;
@@ -178,10 +190,10 @@ impl Database {
             "information_schema.tables where table_schema = database() and table_name = 'unanimo_promises'";
         let promises = match self.product {
             Product::Postgres => return count("pg_prepared_xacts").await,
-            Product::MariaDb if count(journal).await? > 0 => {
+            Product::MariaDb | Product::MySql if count(journal).await? > 0 => {
                 "unanimo_promises where waiting_since is not null"
             }
-            Product::MariaDb => "unanimo_branches where commits = 0",
+            Product::MariaDb | Product::MySql => "unanimo_branches where commits = 0",
         };
         // The bank's own tables reveal a reservation that the library has dropped without `confirm` or `cancel`.
         let reserved = count("transfers").await? + count("gate where audit is not null").await?;
@@ -215,7 +227,7 @@ impl Database {
     async fn open_accounts(&self) -> Result<(), DatabaseError> {
         let schema = match self.product {
             Product::Postgres => include_str!("banks/sql/schema.sql"),
-            Product::MariaDb => include_str!("banks/sql/schema_mariadb.sql"),
+            Product::MariaDb | Product::MySql => include_str!("banks/sql/schema_mariadb.sql"),
         };
         let accounts: Vec<String> = opening_balances(self.bank)
             .map(|(account, balance)| format!("('{account}', {})", balance.get()))
@@ -240,7 +252,7 @@ impl Database {
     async fn query(&self, sql: &str) -> Result<Vec<Row>, DatabaseError> {
         let rows = match self.product {
             Product::Postgres => query_postgres(&self.url, sql).await.map_err(BoxError::from),
-            Product::MariaDb => query_mariadb(&self.url, sql).await.map_err(BoxError::from),
+            Product::MariaDb | Product::MySql => query_mariadb(&self.url, sql).await.map_err(BoxError::from),
         };
         let bank = self.bank;
         rows.map_err(|source| DatabaseError::Query { bank, source })
@@ -299,8 +311,12 @@ fn start(product: Product, parent: &Path, name: &str) -> Result<(Server, String,
             let (url, log) = (server.url("postgres"), server.log());
             Ok((Server::Postgres(server), url, log))
         }
-        Product::MariaDb => {
-            let mut server = MariaDbServer::start(&folder, &[("max-connections", "300")])?;
+        Product::MariaDb | Product::MySql => {
+            let flavor = match product {
+                Product::MySql => Flavor::MySql,
+                _ => Flavor::MariaDb,
+            };
+            let mut server = MariaDbServer::start_as(flavor, &folder, &[("max-connections", "300")])?;
             server.keep_folder();
             let (url, log) = (server.url("main"), server.log());
             Ok((Server::MariaDb(server), url, log))

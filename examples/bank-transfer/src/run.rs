@@ -54,10 +54,8 @@ pub struct Options {
     pub tls_change: Option<TlsChange>,
     /// Interval of audits during the transfers, if any.
     pub audit_every: Option<Duration>,
-    /// The banks that keep their accounts in PostgreSQL.
-    pub on_postgres: Vec<BankName>,
-    /// The banks that keep their accounts in MariaDB.
-    pub on_mariadb: Vec<BankName>,
+    /// The banks that keep their accounts in a database, each with its product.
+    pub databases: Vec<(BankName, Product)>,
     /// The number of processes of each bank with a database. If it is set, the bank's journal is in the database, too.
     pub bank_processes: Option<u16>,
     /// A file of alert rules. The run fails if one of them fires.
@@ -146,18 +144,13 @@ pub async fn run(options: Options, progress: &Progress) -> Result<Report, RunErr
 }
 
 async fn start(options: &Options, progress: &Progress) -> Result<Cluster, Problem> {
-    let of = |banks: &[BankName], product| banks.iter().map(move |&bank| (bank, product)).collect::<Vec<_>>();
-    let wanted = [
-        of(&options.on_postgres, Product::Postgres),
-        of(&options.on_mariadb, Product::MariaDb),
-    ]
-    .concat();
-    if !wanted.is_empty() {
+    if !options.databases.is_empty() {
         progress.show_step("starting the database servers");
     }
-    let starts = wanted
-        .into_iter()
-        .map(|(bank, product)| Database::start(bank, product, &options.folder));
+    let starts = options
+        .databases
+        .iter()
+        .map(|&(bank, product)| Database::start(bank, product, &options.folder));
     let databases = futures::future::try_join_all(starts).await?;
     let databases = databases
         .into_iter()

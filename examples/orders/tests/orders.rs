@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use local_processes::{MariaDbServer, make_certificates};
+use local_processes::{Flavor, MariaDbServer, make_certificates};
 use orders::checkout::{CustomerOrder, place, place_until};
 use orders::demo::{Answers, Books, Process, Shop, audit, open};
 use serde_json::{Value, json};
@@ -146,7 +146,7 @@ async fn the_stock_migrations_use_tls_and_ignore_the_defaults_of_the_server() {
         ("ssl-key", &file("server.key")),
         ("require-secure-transport", "on"),
     ];
-    let server = MariaDbServer::start(&folder.path().join("mariadb"), &settings).unwrap();
+    let server = MariaDbServer::start_as(Flavor::MariaDb, &folder.path().join("mariadb"), &settings).unwrap();
     let url = format!(
         "mariadb://root@localhost:{}/main?ssl_ca={}",
         server.port(),

@@ -2,6 +2,8 @@
 
 use std::path::Path;
 
+use bank_transfer::database::Product;
+use local_processes::Flavor;
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -20,6 +22,11 @@ fn run_audited(arguments: &[&str]) -> (Value, String) {
         assert_eq!(report[key], 0, "{key}: {report}");
     }
     (report, errors)
+}
+
+/// `mariadb` or `mysql`, whichever comes first in `PATH`.
+fn under_test() -> String {
+    Product::from(Flavor::under_test()).to_string()
 }
 
 /// Runs transfers while the leader, a bank and the database of this bank are killed, and returns the report.
@@ -59,10 +66,10 @@ fn a_killed_postgresql_loses_and_duplicates_nothing() {
 }
 
 #[test]
-fn a_killed_mariadb_loses_and_duplicates_nothing() {
+fn a_killed_mariadb_or_mysql_loses_and_duplicates_nothing() {
     let folder = TempDir::new().unwrap();
     let audits = ["--audit-every", "500ms"];
-    let report = kill_database("bank-south", "mariadb", folder.path(), &audits);
+    let report = kill_database("bank-south", &under_test(), folder.path(), &audits);
     assert_eq!(report["audits_wrong"], 0, "{report}");
 }
 
@@ -83,7 +90,7 @@ fn kills_of_bank_processes_abort_no_transfer() -> bool {
         "--bank-north",
         "postgres",
         "--bank-south",
-        "mariadb",
+        &under_test(),
         "--bank-processes",
         "3",
         "--seconds",
@@ -114,8 +121,11 @@ fn kills_of_bank_processes_abort_no_transfer() -> bool {
 
 #[test]
 fn a_paused_process_that_resumes_loses_and_duplicates_nothing() {
-    let arguments = "--bank-north postgres --bank-south mariadb --bank-processes 2 --seconds 15 --in-flight 4 \
-                     --kill-bank-every 1s --kill-database-every 3600s --pause-banks-for 7s --json";
+    let arguments = format!(
+        "--bank-north postgres --bank-south {} --bank-processes 2 --seconds 15 --in-flight 4 \
+         --kill-bank-every 1s --kill-database-every 3600s --pause-banks-for 7s --json",
+        under_test()
+    );
     let (_, errors) = run_audited(&arguments.split_whitespace().collect::<Vec<_>>());
     assert!(errors.contains("resuming bank-south"), "{errors}");
 }

@@ -1,4 +1,4 @@
-//! Starts and audits banks whose processes share a journal: one on PostgreSQL, and one on MariaDB.
+//! Starts and audits banks whose processes share a journal: one on PostgreSQL, and one on MariaDB or MySQL.
 
 use std::path::Path;
 use std::time::Duration;
@@ -10,6 +10,7 @@ use bank_transfer::faults::InjectedFaults;
 use bank_transfer::load::SubmittedTransfer;
 use bank_transfer::observer::Observer;
 use bank_transfer::{BankName, collect_evidence};
+use local_processes::Flavor;
 use unanimo_client::Client;
 
 use crate::program::program;
@@ -19,7 +20,7 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
 /// Starts the coordinators, and this many processes for each bank.
 pub(crate) async fn start(folder: &Path, processes: u16) -> Cluster {
     let north = Database::start(BankName::North, Product::Postgres, folder);
-    let south = Database::start(BankName::South, Product::MariaDb, folder);
+    let south = Database::start(BankName::South, Flavor::under_test().into(), folder);
     let (north, south) = tokio::try_join!(north, south).unwrap();
     let databases = [north, south].map(|database| (database.bank(), database)).into();
     let programs = Programs::only(program().get_program().into());

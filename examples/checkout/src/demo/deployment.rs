@@ -8,7 +8,7 @@ use clap::ValueEnum as _;
 use http::StatusCode;
 use http::header::RETRY_AFTER;
 use local_processes::{
-    MariaDbServer, NatsServer, PortBlock, PostgresServer, ProcessError, Processes, Program,
+    Flavor, MariaDbServer, NatsServer, PortBlock, PostgresServer, ProcessError, Processes, Program,
 };
 use serde_json::json;
 use tokio::net::TcpStream;
@@ -64,7 +64,7 @@ impl Deployment {
             ports: PortBlock::claim()?,
             with_keys: true,
             postgres: PostgresServer::start(&folder.join("postgresql"), &POSTGRES)?,
-            mariadb: MariaDbServer::start(&folder.join("mariadb"), &[])?,
+            mariadb: MariaDbServer::start_as(Flavor::MariaDb, &folder.join("mariadb"), &[])?,
             nats: NatsServer::start(&folder.join("nats"), &[])?,
         };
         // Keeps the folder, because the caller owns it and may need the logs.

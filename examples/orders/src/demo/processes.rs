@@ -4,7 +4,7 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use local_processes::{MariaDbServer, PortBlock, PostgresServer, ProcessError, Processes, Program};
+use local_processes::{Flavor, MariaDbServer, PortBlock, PostgresServer, ProcessError, Processes, Program};
 use unanimo_postgres_sqlx::BoxError;
 
 use crate::demo::books::Books;
@@ -49,7 +49,7 @@ impl Shop {
     pub fn start(executable: &Path, folder: &Path) -> Result<Self, BoxError> {
         let orders =
             PostgresServer::start(&folder.join("postgres"), &[("max_prepared_transactions", "100")])?;
-        let stock = MariaDbServer::start(&folder.join("mariadb"), &[])?;
+        let stock = MariaDbServer::start_as(Flavor::MariaDb, &folder.join("mariadb"), &[])?;
         let mut shop = Self {
             processes: Processes::new(folder),
             executable: executable.to_owned(),

@@ -8,7 +8,7 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use local_processes::{MariaDbServer, PostgresServer};
+use local_processes::{Flavor, MariaDbServer, PostgresServer};
 
 use super::{ClusterError, DatabaseError, Disk, Member, Topology};
 use crate::store::database::{IN_FLIGHT, MARIADB, OWNER, POSTGRES};
@@ -73,7 +73,7 @@ impl Database {
                     // Row locks only: with gap locks, transactions without a common cell would conflict.
                     ("transaction-isolation", "READ-COMMITTED"),
                 ];
-                DatabaseServer::MariaDb(MariaDbServer::start(&folder, &settings)?)
+                DatabaseServer::MariaDb(MariaDbServer::start_as(Flavor::MariaDb, &folder, &settings)?)
             }
         };
         let mut database = Self {

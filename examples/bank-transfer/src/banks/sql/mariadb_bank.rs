@@ -1,4 +1,4 @@
-//! The bank on MariaDB: the operations of [`Bank`](crate::Bank) as reservations. `schema_mariadb.sql` has its tables.
+//! The bank on MariaDB or MySQL: the operations of [`Bank`](crate::Bank) as reservations. `schema_mariadb.sql` has its tables.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;

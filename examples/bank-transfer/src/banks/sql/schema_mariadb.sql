@@ -1,4 +1,4 @@
--- The tables of a bank on MariaDB.
+-- The tables of a bank on MariaDB or MySQL.
 
 -- `held_cents` is the sum of the debits that wait for their decision.
 create table accounts (
