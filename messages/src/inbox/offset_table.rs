@@ -74,9 +74,10 @@ const POSTGRES_COMPACT: &str = "delete from unanimo_inbox_offsets where consumer
 ///
 /// The statement is a join because a plain `delete` accepts no index hints. Without `force index`, MariaDB 11 uses a full table scan when
 /// the run is long, and fails on any row that a handler has locked.
-const MARIADB_COMPACT: &str = "set statement innodb_lock_wait_timeout = 0, sql_safe_updates = 0 for delete o from \
+const MARIADB_COMPACT: &str = "/*M! set statement innodb_lock_wait_timeout = 0, sql_safe_updates = 0 for */ \
+     delete /*+ set_var(sql_safe_updates = 0) */ o from \
      (select consumer, log, next_offset from unanimo_inbox_offsets force index (primary) \
-     where consumer = ? and log = ? and next_offset between ? and ? limit ? for update) run \
+     where consumer = ? and log = ? and next_offset between ? and ? limit ? for update /*!80000 nowait */) run \
      straight_join unanimo_inbox_offsets o force index (primary) \
      on o.consumer = run.consumer and o.log = run.log and o.next_offset = run.next_offset";
 

@@ -59,7 +59,7 @@ const MARIADB: &str = "create table if not exists unanimo_outbox (
     time timestamp(6) not null default current_timestamp(6),
     trace_parent varchar(255),
     transaction char(36) character set ascii
-) engine = InnoDB row_format = dynamic default character set utf8mb4 collate utf8mb4_nopad_bin";
+) engine = InnoDB row_format = dynamic default character set utf8mb4 collate /*M! utf8mb4_nopad_bin */ /*!80000 utf8mb4_0900_bin */";
 
 /// Rows that serve as locks for keys, because MariaDB has no advisory lock that ends with its transaction. The relay adds a row for
 /// itself.
@@ -68,15 +68,12 @@ const MARIADB_TURNS: &str = "create table if not exists unanimo_outbox_turns (
     turns bigint not null
 ) engine = InnoDB row_format = dynamic";
 
-pub(super) const MARIADB_SLOTS: &str =
-    "insert ignore into unanimo_outbox_turns select seq, 0 from seq_0_to_4095";
+pub(super) const MARIADB_SLOTS: &str = "insert ignore into unanimo_outbox_turns select number - 1, 0 \
+     from json_table(concat('[', repeat('0,', 4095), '0]'), '$[*]' columns (number for ordinality)) numbers";
 
-/// Probe that reports one affected row if all slots exist, and waits for no lock. It runs in its own read-committed transaction, because a
-/// serializable session without autocommit locks the rows that it reads.
-pub(super) const MARIADB_HAS_SLOTS: &str = "begin not atomic commit and no chain no release; \
-     set transaction isolation level read committed; \
-     select 1 into @unanimo_found from unanimo_outbox_turns where slot < 4096 having count(*) = 4096; \
-     commit and no chain no release; end";
+/// Probe that reports one affected row if all slots exist.
+pub(super) const MARIADB_HAS_SLOTS: &str =
+    "select 1 into @unanimo_found from unanimo_outbox_turns where slot < 4096 having count(*) = 4096";
 
 const MARIADB_REFUSED: &str = "create table if not exists unanimo_outbox_refused (
     aggregatetype varchar(255) not null,
@@ -87,7 +84,7 @@ const MARIADB_REFUSED: &str = "create table if not exists unanimo_outbox_refused
     is_released boolean not null default false,
     primary key (aggregatetype, aggregateid),
     key (is_released)
-) engine = InnoDB row_format = dynamic default character set utf8mb4 collate utf8mb4_nopad_bin";
+) engine = InnoDB row_format = dynamic default character set utf8mb4 collate /*M! utf8mb4_nopad_bin */ /*!80000 utf8mb4_0900_bin */";
 
 /// A table, and the statements that create it with its indexes.
 pub(crate) struct Table {

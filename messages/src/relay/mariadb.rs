@@ -1,15 +1,16 @@
-//! The outbox in MariaDB.
+//! The outbox in MariaDB or MySQL.
 //!
 //! The positions of a key are assigned in the order of its commits, but positions of different keys become visible in any order. So each
 //! read also covers the [gaps](Gaps) between the positions of earlier reads. A dirty read shows whether a gap has uncommitted rows; if it
-//! has none, its transaction was rolled back. This requires that `innodb_autoinc_lock_mode` is not 2: otherwise the server could assign
-//! further positions before it has inserted the row of an earlier one.
+//! has none, its transaction was rolled back. If `innodb_autoinc_lock_mode` is 2, that holds only for
+//! [settled](SettledPositions) positions, because the server may assign further positions before it has inserted the row of an earlier one.
 //!
 //! A snapshot may contain a commit but not an earlier one, because transactions may end while the server is collecting the snapshot's list
 //! of open transactions. So before messages are returned, the dirty read also looks for earlier messages of their keys.
 
 mod connection;
 mod gaps;
+mod settled;
 mod setup;
 
 use std::collections::{HashMap, HashSet};
@@ -27,6 +28,7 @@ use crate::relay::queues::{OutboxRow, Refusal};
 use crate::relay::store::{OutboxDatabase, Page, READ_ONLY, Store};
 use connection::list;
 use gaps::{Gaps, RowUse};
+use settled::SettledPositions;
 
 pub(crate) use connection::MariaDbOutbox;
 
@@ -43,12 +45,13 @@ const PAGE_BYTES: u64 = 8 << 20;
 /// Maximum rows of open transactions in one look-up.
 const OPEN_ROWS: usize = 10_000;
 
-/// `wait_timeout` makes the server close the connection of a dead relay, so that another one takes over.
-const SETTINGS: &str =
-    "set session wait_timeout = 30, tx_isolation = 'read-committed', innodb_lock_wait_timeout = 30";
+/// `wait_timeout` makes the server close the connection of a dead relay, so that another one takes over. MySQL would
+/// answer [`CHECK_CHANGES`] from statistics that are up to a day old.
+const SETTINGS: &str = "set session wait_timeout = 30, innodb_lock_wait_timeout = 30 /*!80000 , information_schema_stats_expiry = 0 */; \
+     set session transaction isolation level read committed";
 
-/// The lock that allows only one active relay for each database.
-const LOCK: &str = "select get_lock(concat('unanimo_outbox/', md5(database())), 0)";
+/// The lock that allows only one active relay for each database. MySQL has no `md5` from 9.6 on.
+const LOCK: &str = "select get_lock(concat('unanimo_outbox/', /*M! md5(database()) */ /*!80000 left(sha2(database(), 256), 32) */), 0)";
 
 /// InnoDB makes a commit visible before its log is on disk, and a crash in between would undo the commit. So before the relay sends
 /// messages, it commits a change of its own, which returns only when the log is on disk up to that point. The change is to the relay's own
@@ -98,6 +101,8 @@ type GapRow = (i64, String, String);
 pub(crate) struct MariaDbStore {
     outbox: MariaDbOutbox,
     gaps: Gaps,
+    /// None if the server inserts the rows in the order of their positions.
+    settled: Option<SettledPositions>,
     next_check: Instant,
     /// The positions of rows that were invisible to the last read's snapshot, although later messages with the same key were visible.
     invisible_rows: HashSet<i64>,
@@ -123,9 +128,11 @@ impl OutboxDatabase for MariaDbDatabase {
         }
         // Checked last, because the server may have become a replica while this relay stood by.
         setup::check_server(&mut outbox).await?;
+        let is_interleaved: bool = outbox.value("select @@innodb_autoinc_lock_mode = 2").await?;
         Ok(MariaDbStore {
             outbox,
             gaps: Gaps::default(),
+            settled: is_interleaved.then(SettledPositions::default),
             next_check: Instant::now(),
             invisible_rows: HashSet::new(),
         })
@@ -152,6 +159,11 @@ impl Store for MariaDbStore {
             if is_released {
                 self.outbox.run(DELETE_RELEASED).await?;
                 self.rewind().await?;
+            }
+            if let Some(settled) = &mut self.settled
+                && self.gaps.ends_above(settled.last())
+            {
+                settled.record_probe(self.gaps.after(), &self.outbox.rows(settled::PROBE).await?);
             }
         }
         // The list in the query starts with the empty string, which matches no topic. It is written `x''`, because an `sql_mode` may turn
@@ -260,7 +272,8 @@ impl MariaDbStore {
         let found: Vec<GapRow> = self.outbox.rows(&find).await?;
         let existing: Vec<i64> = found.iter().map(|(position, ..)| *position).collect();
         let last = existing.get(OPEN_ROWS - 1).copied().unwrap_or(i64::MAX);
-        self.gaps.keep(&existing, first..=last);
+        let settled = self.settled.as_ref().map_or(i64::MAX, SettledPositions::last);
+        self.gaps.keep(&existing, first..=last.min(settled));
         Ok(found)
     }
 }

@@ -129,7 +129,8 @@ const FORGET_POSTGRES: &str = "delete from unanimo_sagas where ctid = any(array(
      and (saga = $1 and due <= $2 and status in ('finished', 'compensated')) is true";
 
 /// A plain `delete` would wait for the rows of running steps, even if its condition excludes them.
-const FORGET_MARIADB: &str = "set statement sql_safe_updates = 0 for delete s from (select saga, id from unanimo_sagas \
+const FORGET_MARIADB: &str = "/*M! set statement sql_safe_updates = 0 for */ delete /*+ set_var(sql_safe_updates = 0) */ s \
+     from (select saga, id from unanimo_sagas \
      where saga = ? and due <= ? and status in ('finished', 'compensated') order by due limit 1000 for update skip locked) ended \
      straight_join unanimo_sagas s force index (primary) on s.saga = ended.saga and s.id = ended.id";
 
@@ -138,7 +139,7 @@ const APPLY_LIMIT_POSTGRES: &str = "update unanimo_sagas set due = since + $1 wh
      select id from unanimo_sagas where saga = $2 and status = 'running' and step = $3 and due - since > $4 \
      limit 1000 for no key update skip locked))";
 
-const APPLY_LIMIT_MARIADB: &str = "set statement sql_safe_updates = 0 for update \
+const APPLY_LIMIT_MARIADB: &str = "/*M! set statement sql_safe_updates = 0 for */ update /*+ set_var(sql_safe_updates = 0) */ \
      (select saga, id, since + ? as deadline from unanimo_sagas \
      where saga = ? and status = 'running' and cast(step as binary) = ? and due - since > ? limit 1000 for update skip locked) late \
      straight_join unanimo_sagas s force index (primary) on s.saga = late.saga and s.id = late.id set s.due = late.deadline";

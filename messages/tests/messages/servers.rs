@@ -36,6 +36,13 @@ static MARIADB: LazyLock<Mutex<MariaDbServer>> = LazyLock::new(|| {
     Mutex::new(MariaDbServer::start(&folder("mariadb"), &settings).unwrap())
 });
 
+/// A table of MariaDB or MySQL whose column `seq` counts from 1 to `last`.
+pub(crate) fn numbers(last: usize) -> String {
+    format!(
+        "json_table(concat('[', repeat('0,', {last} - 1), '0]'), '$[*]' columns (seq for ordinality)) numbers"
+    )
+}
+
 /// A path that does not exist yet, below a folder that the server's user can reach.
 pub(crate) fn folder(server: &str) -> PathBuf {
     std::env::temp_dir().join(format!("unanimo-messages-{server}-{}", std::process::id()))

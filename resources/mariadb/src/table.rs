@@ -6,7 +6,6 @@
 use mysql_async::Params;
 use unanimo_participant::TransactionId;
 
-use crate::flavor::Flavor;
 use crate::names::Names;
 
 pub(crate) const TABLE: &str = "unanimo_branches";
@@ -147,12 +146,9 @@ pub(crate) fn delete_by_key(
     condition: &str,
 ) -> String {
     let listed = serde_json::Value::from(transactions).to_string();
-    let hint = match names.flavor {
-        Flavor::MariaDb => "",
-        Flavor::MySql => "/*+ set_var(sql_safe_updates = 0) */",
-    };
     format!(
-        "/*M! set statement sql_safe_updates = 0 for */ delete {hint} mark from json_table(convert({} using ascii), '$[*]' \
+        "/*M! set statement sql_safe_updates = 0 for */ delete /*+ set_var(sql_safe_updates = 0) */ mark \
+         from json_table(convert({} using ascii), '$[*]' \
          columns (id char(36) character set ascii collate ascii_bin path '$')) listed \
          straight_join {table} mark force index (primary) on mark.participant = '{}' and mark.transaction = listed.id \
          where {condition}",

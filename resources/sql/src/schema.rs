@@ -62,6 +62,12 @@ impl Schema {
                 let make = || statements.iter().map(|statement| self.probe(statement)).collect();
                 let probes = self.mariadb_probes.get_or_init(make);
                 for (statement, probe) in statements.into_iter().zip(probes) {
+                    if self.seed.is_some_and(|(seed, _)| seed == statement) {
+                        // A serializable session without autocommit would lock the rows that the probe reads.
+                        sql.execute("commit and no chain no release", &[]).await?;
+                        sql.execute("set transaction isolation level read committed", &[])
+                            .await?;
+                    }
                     if let Some(probe) = probe
                         && sql.execute(probe, &[]).await? > 0
                     {

@@ -55,6 +55,11 @@ impl Gaps {
         self.after
     }
 
+    /// Whether a gap has a higher position than this one.
+    pub(super) fn ends_above(&self, position: i64) -> bool {
+        self.gaps.last().is_some_and(|gap| gap.last > position)
+    }
+
     /// The SQL condition for the gaps that begin at this position or later. None if there are none.
     pub(super) fn gaps_from(&self, first: i64) -> Option<String> {
         let gaps = &self.gaps[self.gaps.partition_point(|gap| gap.first < first)..];

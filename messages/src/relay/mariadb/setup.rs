@@ -11,9 +11,12 @@ const NO_TABLE: u16 = 1146;
 /// The user lacks a privilege on the table.
 const DENIED: u16 = 1142;
 
-/// Reads whether the relay could miss messages; whether the server is read-only; whether the binary log prevents deletions; and whether a
-/// power failure could undo commits.
-const CHECK: &str = "select @@innodb_autoinc_lock_mode = 2, concat(@@read_only) not in ('0', 'OFF'), \
+/// Returns a row if other servers may write to the same outbox, as in Galera. Each server would have its own locks and positions.
+const FIND_CO_WRITERS: &str = "show global variables where variable_name = 'wsrep_on' and value = 'ON' \
+     or variable_name = 'group_replication_single_primary_mode' and value = 'OFF'";
+
+/// Reads whether the server is read-only; whether the binary log prevents deletions; and whether a power failure could undo commits.
+const CHECK: &str = "select concat(@@read_only) not in ('0', 'OFF'), \
                      @@log_bin and @@binlog_format = 'STATEMENT', \
                      @@innodb_flush_log_at_trx_commit not in (1, 3) or @@log_bin and @@sync_binlog <> 1";
 
@@ -22,13 +25,13 @@ const PRIVILEGE_PROBES: [(&str, &str); 4] = [
     ("unanimo_outbox", "delete from unanimo_outbox where position = 0"),
     (
         "unanimo_outbox_turns",
-        "insert into unanimo_outbox_turns (slot, turns) select slot, turns from unanimo_outbox_turns where slot < 0 \
-         on duplicate key update turns = 0",
+        "insert into unanimo_outbox_turns (slot, turns) select -1, 0 from unanimo_outbox_turns old where old.slot < 0 \
+         on duplicate key update unanimo_outbox_turns.turns = 0",
     ),
     (
         "unanimo_outbox_refused",
-        "insert into unanimo_outbox_refused select * from unanimo_outbox_refused where aggregatetype = '' \
-         on duplicate key update is_released = false",
+        "insert into unanimo_outbox_refused select * from unanimo_outbox_refused old where old.aggregatetype = '' \
+         on duplicate key update unanimo_outbox_refused.is_released = false",
     ),
     (
         "unanimo_outbox_refused",
@@ -61,17 +64,17 @@ pub(super) async fn create_table(outbox: &mut MariaDbOutbox, table: &Table) -> R
 
 /// Returns an error if, on this server, the relay could miss messages, or would send them repeatedly because it cannot delete them.
 pub(super) async fn check_server(outbox: &mut MariaDbOutbox) -> Result<(), BoxError> {
-    let (may_miss_rows, is_read_only, logs_statements, loses_commits): (bool, bool, bool, bool) =
-        outbox.value(CHECK).await?;
+    let (is_read_only, logs_statements, loses_commits): (bool, bool, bool) = outbox.value(CHECK).await?;
+    let co_writers: Vec<mysql_async::Row> = outbox.rows(FIND_CO_WRITERS).await?;
     let problems = [
         (
-            matches!(outbox.server_version(), (10, ..6, _)),
-            "the server lacks json_table, so the relay cannot delete messages: use MariaDB 10.6 or later",
+            matches!(outbox.server_version(), (10, ..6, _) | (..8, ..) | (8, ..4, _)),
+            "the server is too old for the relay: use MariaDB 10.6 or later, or MySQL 8.4 or later",
         ),
         (
-            may_miss_rows,
-            "innodb_autoinc_lock_mode is 2, so the relay could miss messages: set it to 1 in the server's configuration, and \
-             restart the server",
+            !co_writers.is_empty(),
+            "the server belongs to a cluster with several writers (Galera, or group replication with several primaries), so the relay \
+             could miss messages: use a server with a single primary",
         ),
         (
             is_read_only,
@@ -88,7 +91,7 @@ pub(super) async fn check_server(outbox: &mut MariaDbOutbox) -> Result<(), BoxEr
     }
     if loses_commits {
         tracing::warn!(
-            "a power failure of the MariaDB server may undo transactions whose messages were sent: set \
+            "a power failure of the database server may undo transactions whose messages were sent: set \
              innodb_flush_log_at_trx_commit and sync_binlog to 1"
         );
     }

@@ -46,7 +46,10 @@ async fn an_unread_error_fails_a_commit_but_not_a_rollback() {
 async fn dropping_a_connection_ends_a_query_that_blocks_after_its_first_rows() {
     let world = World::new(Dialect::MariaDb, "blocked_result").await;
     world
-        .run("create table notes (primary key (seq)) engine = InnoDB select seq from seq_1_to_50")
+        .run(&format!(
+            "create table notes (seq int primary key) engine = InnoDB select seq from {}",
+            crate::servers::numbers(50)
+        ))
         .await;
     let mut holder = world.connect().await;
     holder.begin().await.unwrap();
@@ -55,9 +58,13 @@ async fn dropping_a_connection_ends_a_query_that_blocks_after_its_first_rows() {
         unreachable!("the world is on MariaDB");
     };
     // The first rows overflow the server's network buffer, so they are sent.
-    let query = "set statement innodb_lock_wait_timeout = 600 for select space(1000) from notes for update";
+    connection
+        .query_drop("set innodb_lock_wait_timeout = 600")
+        .await
+        .unwrap();
+    let query = "select space(1000) from notes for update";
     connection.query_iter(query).await.unwrap();
-    let running = "select count(*) from information_schema.processlist where db = database() and info like 'set statement%'";
+    let running = "select count(*) from information_schema.processlist where db = database() and info like 'select space%'";
     world.wait_for(1, running).await;
     drop(connection);
     world.wait_for(0, running).await;

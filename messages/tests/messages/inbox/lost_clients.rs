@@ -86,7 +86,7 @@ async fn servers_end_the_transaction_of_a_lost_machine() {
     for world in World::both("lost_machine").await {
         let limit = match world.dialect {
             Dialect::Postgres => "select current_setting('tcp_keepalives_idle')::bigint",
-            Dialect::MariaDb => "select @@idle_transaction_timeout",
+            Dialect::MariaDb => "select /*M! @@idle_transaction_timeout */ /*!80000 @@wait_timeout */",
         };
         let seconds = world.integers(limit).await[0];
         assert!((1..=300).contains(&seconds), "{limit}: {seconds}");

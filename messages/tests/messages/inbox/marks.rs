@@ -215,7 +215,7 @@ async fn a_second_delivery_waits_for_the_end_of_the_first() {
                 // InnoDB's information tables are refreshed only if they were not read for 100 ms.
                 Dialect::MariaDb => {
                     "select count(*) from information_schema.processlist \
-                     where db = 'in_doubt' and info like 'insert%' and time_ms > 100"
+                     where db = 'in_doubt' and info like 'insert%' and /*M! time_ms > 100 */ /*!80000 time > 1 */"
                 }
             };
             world.wait_for(1, waiting).await;

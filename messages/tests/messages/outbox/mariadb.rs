@@ -1,12 +1,14 @@
-//! Outboxes on separate MariaDB servers, which crash, or have unsuitable settings.
+//! Outboxes on separate MariaDB or MySQL servers, which crash, or have unsuitable settings.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use local_processes::MariaDbServer;
+use local_processes::{Flavor, MariaDbServer, PortBlock};
+use mysql_async::Conn;
+use mysql_async::prelude::Queryable as _;
 use tokio::sync::Notify;
 use tokio::task::spawn_blocking;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use unanimo_messages::{
     Database as _, Event, MariaDbConnector, Message, Outbox, PublishError, Publisher, Relay, Sql as _,
 };
@@ -14,11 +16,16 @@ use unanimo_messages::{
 use super::broker::RefusingBroker;
 use super::support::{TestOutbox, event, wait_for_log};
 use crate::log;
-use crate::servers::{TIMEOUT, connect_with_retry, folder};
+use crate::servers::{TIMEOUT, connect_with_retry, folder, numbers};
 
 async fn start(name: &'static str, settings: &'static [(&'static str, &'static str)]) -> MariaDbServer {
     let start = move || MariaDbServer::start(&folder(name), settings);
     spawn_blocking(start).await.unwrap().unwrap()
+}
+
+/// Starts MariaDB even if the server under test is MySQL, for settings and statements that only MariaDB has.
+fn start_mariadb(name: &str, settings: &[(&str, &str)]) -> MariaDbServer {
+    MariaDbServer::start_as(Flavor::MariaDb, &folder(name), settings).unwrap()
 }
 
 /// A broker that kills the outbox's database server before it confirms a message.
@@ -69,6 +76,59 @@ async fn messages_are_sent_after_the_outbox_was_truncated() {
     assert_eq!(broker.texts(4).await, ["a1", "a2", "a3", "a4"]);
 }
 
+/// A rollback to a savepoint simulates a sender that has drawn its position, and stalls before it inserts its row.
+#[tokio::test]
+async fn a_message_is_sent_whose_row_is_inserted_after_later_positions_were_read() {
+    let server = start("interleaved", &[("innodb-autoinc-lock-mode", "2")]).await;
+    let world = TestOutbox::in_database("interleaved", server.url("")).await;
+    let broker = RefusingBroker::default();
+    let _relay = world.relay(&broker).await;
+    let mut stalled = world.connect().await;
+    let lock = "begin; select 1 from unanimo_outbox_turns where slot = crc32('orders a') & 4095 for update; savepoint drawn";
+    stalled.run(lock).await;
+    stalled.send("a1").await.unwrap();
+    let save = "select position, id, aggregatetype, aggregateid, type, payload into @position, @id, @topic, @key, @kind, @payload \
+                from unanimo_outbox; rollback to drawn";
+    stalled.run(save).await;
+    // The relay probes the slots once a second, so it does so several times while these messages are sent.
+    let (begun, mut sent) = (Instant::now(), 0);
+    while begun.elapsed() < Duration::from_secs(3) {
+        sent += 1;
+        world.commit(&format!("b{sent}")).await;
+        broker.texts(sent).await;
+    }
+    let insert = "insert into unanimo_outbox (position, id, aggregatetype, aggregateid, type, payload) \
+                  values (@position, @id, @topic, @key, @kind, @payload); commit";
+    stalled.run(insert).await;
+    assert_eq!(broker.texts(sent + 1).await[sent], "a1");
+}
+
+#[tokio::test]
+async fn a_relay_on_galera_sends_nothing() {
+    log::start();
+    let ports = PortBlock::claim().unwrap();
+    let cluster = format!("gmcast.listen_addr=tcp://{}", ports.address(0));
+    let settings = [
+        ("wsrep-on", "on"),
+        ("wsrep-provider", "/usr/lib/galera/libgalera_smm.so"),
+        ("wsrep-provider-options", &cluster),
+        ("wsrep-cluster-address", "gcomm://"),
+        ("wsrep-node-address", "127.0.0.1"),
+        ("binlog-format", "row"),
+    ];
+    let server = start_mariadb("galera", &settings);
+    // The server accepts connections before its Galera cluster is formed.
+    let mut connection = Conn::from_url(server.url("")).await.unwrap();
+    while connection.query_drop("select 1 from mysql.user").await.is_err() {}
+    let world = TestOutbox::in_database("galera", server.url("")).await;
+    world.commit("a1").await;
+    let broker = RefusingBroker::default();
+    let relay = world.relay(&broker).await;
+    wait_for_log(&["relay session failed", "use a server with a single primary"]).await;
+    relay.stop().await;
+    assert_eq!(broker.deliveries(), 0);
+}
+
 #[tokio::test]
 async fn a_crash_undoes_no_transaction_whose_message_was_sent() {
     let start =
@@ -101,7 +161,7 @@ async fn a_crash_undoes_no_transaction_whose_message_was_sent() {
 #[tokio::test]
 async fn a_relay_on_a_server_without_json_table_sends_nothing() {
     log::start();
-    let server = start("outdated", &[("version", "10.5.29-MariaDB")]).await;
+    let server = start_mariadb("outdated", &[("version", "10.5.29-MariaDB")]);
     let world = TestOutbox::in_database("outdated", server.url("")).await;
     world.commit("a1").await;
     let broker = RefusingBroker::default();
@@ -206,9 +266,12 @@ async fn a_relay_ignores_the_limits_that_a_server_sets_for_sessions() {
 async fn a_backlog_above_max_join_size_is_sent() {
     let server = start("join_size", &[]).await;
     let world = TestOutbox::in_database("join_size", server.url("")).await;
-    let backlog = "insert into unanimo_outbox (id, aggregatetype, aggregateid, type) \
-                   select uuid(), 'orders', seq, 'Paid' from seq_1_to_20000; set global max_join_size = 1000";
-    world.connect().await.run(backlog).await;
+    let backlog = format!(
+        "insert into unanimo_outbox (id, aggregatetype, aggregateid, type) \
+         select uuid(), 'orders', seq, 'Paid' from {}; set global max_join_size = 1000",
+        numbers(20_000)
+    );
+    world.connect().await.run(&backlog).await;
     let broker = RefusingBroker::default();
     let _relay = world.relay(&broker).await;
     assert_eq!(broker.messages(1).await[0].kind, "Paid");
@@ -216,7 +279,7 @@ async fn a_backlog_above_max_join_size_is_sent() {
 
 #[tokio::test]
 async fn waiting_messages_are_counted_in_one_scan_despite_outdated_statistics() {
-    let server = start("statistics", &[]).await;
+    let server = start_mariadb("statistics", &[]);
     let world = TestOutbox::in_database("outdated", server.url("")).await;
     let mut sql = world.connect().await;
     let stop = "insert into unanimo_outbox_refused (aggregatetype, aggregateid, position, reason) \
@@ -246,7 +309,7 @@ async fn keys_keep_their_characters_on_a_server_that_forces_latin1() {
         ("character-set-server", "latin1"),
         ("character-set-client-handshake", "0"),
     ];
-    let server = start("latin1", settings).await;
+    let server = start_mariadb("latin1", settings);
     let world = TestOutbox::in_database("latin", server.url("")).await;
     let broker = RefusingBroker::default();
     let _relay = world.relay(&broker).await;

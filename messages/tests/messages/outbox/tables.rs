@@ -167,7 +167,7 @@ async fn a_serializable_process_starts_while_a_transaction_has_messages() {
     sender.run("begin").await;
     sender.send("a1").await.unwrap();
     let mut sql = Conn::from_url(&world.url).await.unwrap();
-    let settings = "set autocommit = 0, tx_isolation = 'serializable', innodb_lock_wait_timeout = 1";
+    let settings = "set autocommit = 0, innodb_lock_wait_timeout = 1; set session transaction isolation level serializable";
     sql.query_drop(settings).await.unwrap();
     Outbox::create_tables(&mut sql).await.unwrap();
 }
