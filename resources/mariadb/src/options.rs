@@ -18,6 +18,8 @@ pub struct MariaDbOptions {
     /// and its unencrypted key. They are read for each new connection. Without `ssl_key` the key is in the certificate's file. `ssl_ca` and
     /// `ssl_cert` enable verified TLS for a local server, too; a socket or `require_ssl=false` ignores them. The driver does not know these
     /// settings, so a service's own connections need a [`Connector`](crate::Connector), or a string without them.
+    ///
+    /// The settings of other clients work, too, such as `ssl-mode`, `charset` and `connect_timeout`: `docs/mariadb.md` lists them.
     pub url: String,
     /// A PEM file with the trusted CA certificates, read for each new connection. Default: `ssl_ca` in the connection string, or else the
     /// operating system's trust store, whose changes apply within seconds.
@@ -41,7 +43,7 @@ pub struct MariaDbOptions {
     pub lock_timeout: Duration,
     /// Timeout of each attempt of a transaction's operation, including the wait for a connection. Default 10 s. That wait may take half of
     /// it, and at most half of the time until the transaction's deadline. Each step of a hold has a fixed timeout of 30 s, and a
-    /// fixed lock timeout of 10 s. A login in progress is not interrupted: each of its steps may take 5 s.
+    /// fixed lock timeout of 10 s. A login in progress is not interrupted: each of its steps may take `connect_timeout`.
     pub operation_timeout: Duration,
     /// Idle timeout for the SQL transaction of an interactive transaction, in whole seconds. After it the server rolls back, even if the
     /// service hangs; MySQL also closes pooled connections that are idle for so long. Default: the participant's

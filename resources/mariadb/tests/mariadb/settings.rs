@@ -527,3 +527,37 @@ async fn an_empty_mariadb_pool_gets_a_connection_and_an_unlimited_one_is_refused
     commit(&manager, 1, yes(&manager, 1, take_lamp()).await).await;
     assert_eq!(world.lamps().await, (19, 1));
 }
+
+#[tokio::test]
+async fn the_url_of_another_client_works() {
+    let world = World::new("other_clients").await;
+    let mut options = world.options();
+    options.url +=
+        "?charset=utf8mb4&collation=utf8mb4_bin&timezone=%2B03:00&ssl-mode=DISABLED&connect_timeout=60";
+    let manager = world.reserving_with(options).await;
+    let record = Script::new(&["insert into sold values (concat(@@collation_connection, @@time_zone))"]);
+    for number in [1, 2] {
+        yes(&manager, number, record.bytes()).await;
+    }
+    assert_eq!(
+        world.rows::<String>("select item from sold").await,
+        ["utf8mb4_bin+03:00"; 2]
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_login_may_take_the_connect_timeout() {
+    let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!(
+        "mysql://shop@{}/shop?connect_timeout=40",
+        silent.local_addr().unwrap()
+    );
+    let begun = tokio::time::Instant::now();
+    let error = unanimo_mariadb::Connector::new(&url, None, None)
+        .unwrap()
+        .connect()
+        .await
+        .unwrap_err();
+    assert!(matches!(error, ConnectionError::TimedOut), "{error}");
+    assert_eq!(begun.elapsed().as_secs(), 40);
+}

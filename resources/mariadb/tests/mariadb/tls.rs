@@ -53,6 +53,8 @@ async fn the_server_certificate_is_verified() {
         ("localhost", checked, "root.crt"),
         ("localhost", checked, "bom.crt"),
         ("127.0.0.1", any_name, "root.crt"),
+        ("localhost", "?ssl-mode=VERIFY_IDENTITY", "root.crt"),
+        ("127.0.0.1", "?ssl-mode=VERIFY_CA", "root.crt"),
         (
             "127.0.0.1",
             "?require_ssl=true&verify_ca=false",
@@ -63,6 +65,18 @@ async fn the_server_certificate_is_verified() {
     }
     for (host, settings, issuers, expected) in [
         ("127.0.0.1", checked, "root.crt", "not valid for name"),
+        (
+            "127.0.0.1",
+            "?ssl-mode=VERIFY_IDENTITY",
+            "root.crt",
+            "not valid for name",
+        ),
+        (
+            "localhost",
+            "?ssl-mode=REQUIRED",
+            "untrusted/ca.crt",
+            "invalid peer certificate",
+        ),
         (
             "localhost",
             checked,
@@ -82,6 +96,8 @@ async fn the_server_certificate_is_verified() {
         let error = unanimo_core::error_chain(&refused.err().unwrap());
         assert!(error.contains(expected), "{host} {settings}: {error}");
     }
+    let unverified = Connector::new(&format!("{}?ssl-mode=REQUIRED", server.url("tls")), None, None).unwrap();
+    connect_with_retry(|| async { Ok(unverified.connect().await?) }).await;
     let plaintext = MariaDb::connect_with(options("localhost", "", "root.crt")).await;
     let error = unanimo_core::error_chain(&plaintext.err().unwrap());
     // The error message depends on the server's version.

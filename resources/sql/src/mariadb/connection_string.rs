@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use mysql_async::Opts;
+use mysql_async::{Opts, OptsBuilder, UrlError};
 use thiserror::Error;
 use unanimo_core::error_chain;
 
@@ -10,6 +10,7 @@ use super::server_error::ServerError;
 use super::target::{ConnectionError, Target};
 use super::tls::{TlsError, tls};
 use super::tls_files::split_url;
+use super::url_settings::{DriverUrl, KNOWN_SETTINGS, translate};
 
 /// The database cannot be used.
 #[derive(Debug, Error)]
@@ -22,6 +23,14 @@ pub enum ConnectError {
         "cannot parse the connection string, which has an @ after a question mark: write %3F for a question mark in a password"
     )]
     UnescapedPassword,
+    /// A setting of the connection string is unknown, or asks for something that the library does not do.
+    #[error("the connection string's setting {name} {remedy}")]
+    Setting {
+        /// The setting's name.
+        name: String,
+        /// What is wrong with it, and what to write instead.
+        remedy: &'static str,
+    },
     /// The connection string has no database.
     #[error("the connection string names no database: mariadb://user@host/DATABASE")]
     NoDatabase,
@@ -53,15 +62,32 @@ pub fn parse(
         None => url.to_owned(),
     };
     let (url, files) = split_url(&url).map_err(TlsError::from)?;
-    let opts = Opts::from_url(&url).map_err(|error| match url.split_once('?') {
+    let issuers = issuers.or(files.issuers.as_deref()).map(Path::to_owned);
+    let DriverUrl {
+        url,
+        connect_timeout,
+        setup,
+    } = translate(&url, issuers.is_some())?;
+    let opts = Opts::from_url(&url).map_err(|error| match (url.split_once('?'), error) {
         // The driver's error would quote the rest of the password as an unknown setting.
-        Some((_, settings)) if settings.contains('@') => ConnectError::UnescapedPassword,
-        _ => error.into(),
+        (Some((_, settings)), _) if settings.contains('@') => ConnectError::UnescapedPassword,
+        (_, UrlError::UnknownParameter { param }) => ConnectError::Setting {
+            name: param,
+            remedy: KNOWN_SETTINGS,
+        },
+        (_, error) => error.into(),
     })?;
     let database = opts.db_name().filter(|name| !name.is_empty());
     let database = database.ok_or(ConnectError::NoDatabase)?.to_owned();
-    let issuers = issuers.or(files.issuers.as_deref()).map(Path::to_owned);
     let tls = tls(&opts, &url, issuers.as_deref(), &files)?;
-    let target = Target::new(opts, tls, issuers, files.client_certificate, password_file);
+    let opts = OptsBuilder::from_opts(opts).setup(setup).into();
+    let target = Target::new(
+        opts,
+        tls,
+        issuers,
+        files.client_certificate,
+        password_file,
+        connect_timeout,
+    );
     Ok((target, database))
 }

@@ -11,3 +11,4 @@ pub mod sql;
 pub mod target;
 pub mod tls;
 pub mod tls_files;
+mod url_settings;

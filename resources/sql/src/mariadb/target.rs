@@ -17,7 +17,7 @@ use unanimo_dial::{ClientCertificate, HostAddresses, TrustCache, explain_certifi
 
 use super::tls::{read_identity, with_system_roots};
 
-/// Timeout of a connection attempt. The operating system's default is several minutes.
+/// Default timeout of a connection attempt. The operating system's default is several minutes.
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// Idle time before the first TCP keepalive probe, which detects a dead server.
 const KEEPALIVE: Duration = Duration::from_secs(30);
@@ -56,7 +56,7 @@ pub enum ConnectionError {
         source: io::Error,
     },
     /// The server did not answer.
-    #[error("the server did not answer within {TIMEOUT:?}")]
+    #[error("the server did not answer within the connect_timeout, by default {TIMEOUT:?}")]
     TimedOut,
     /// Nearly all lock names are in use.
     #[error(
@@ -88,6 +88,8 @@ pub struct Target {
     client_certificate: Option<ClientCertificate>,
     /// Read for each connection, so that a changed password needs no restart.
     password_file: Option<PathBuf>,
+    /// Timeout of each step of a login.
+    timeout: Duration,
 }
 
 impl Target {
@@ -97,6 +99,7 @@ impl Target {
         issuers: Option<PathBuf>,
         client_certificate: Option<ClientCertificate>,
         password_file: Option<PathBuf>,
+        timeout: Option<Duration>,
     ) -> Self {
         let client_certificate = client_certificate.filter(|_| tls.is_some());
         let system_trust = tls.take_if(|tls| issuers.is_none() && !tls.accept_invalid_certs());
@@ -117,6 +120,7 @@ impl Target {
             system_trust: system_trust.map(TrustCache::new),
             client_certificate,
             password_file,
+            timeout: timeout.unwrap_or(TIMEOUT),
         }
     }
 
@@ -132,13 +136,17 @@ impl Target {
         }
         let opts = opts.ssl_opts(self.current_tls().await?);
         if self.opts.socket().is_some() {
-            return log_in(opts).await;
+            return log_in(opts, self.timeout).await;
         }
         let addresses = HostAddresses::resolve(self.opts.ip_or_hostname())
             .await
             .map_err(mysql_async::Error::from)?;
-        let log_in_at =
-            |address: Option<IpAddr>| log_in(opts.clone().resolved_ips(address.map(|address| [address])));
+        let log_in_at = |address: Option<IpAddr>| {
+            log_in(
+                opts.clone().resolved_ips(address.map(|address| [address])),
+                self.timeout,
+            )
+        };
         // A server's refusal ends the attempts, because the next address may be another server, which lacks this one's locks.
         let is_refusal = |error: &_| matches!(error, ConnectionError::Server(mysql_async::Error::Server(_)));
         addresses.connect(log_in_at, is_refusal).await
@@ -168,7 +176,7 @@ impl Target {
     /// Opens a connection, and runs the statement that sets its session's variables.
     pub async fn connect_with(&self, settings: &str) -> Result<Conn, ConnectionError> {
         let mut connection = self.connect().await?;
-        let set = timeout(TIMEOUT, connection.query_drop(settings)).await;
+        let set = timeout(self.timeout, connection.query_drop(settings)).await;
         set.map_err(|_| ConnectionError::TimedOut)??;
         Ok(connection)
     }
@@ -179,7 +187,7 @@ impl Target {
         for _ in 0..LOCK_NAME_ATTEMPTS {
             let name = format!("{lock_prefix}{}", rand::random_range(0..LOCKS));
             let lock = format!("select get_lock('{name}', 0)");
-            let locked = timeout(TIMEOUT, connection.query_first::<Option<i64>, _>(lock)).await;
+            let locked = timeout(self.timeout, connection.query_first::<Option<i64>, _>(lock)).await;
             if locked.map_err(|_| ConnectionError::TimedOut)??.flatten() == Some(1) {
                 return Ok(connection);
             }
@@ -188,14 +196,14 @@ impl Target {
     }
 }
 
-/// Opens a connection with the [`DEFAULTS`], within [`TIMEOUT`].
-async fn log_in(opts: OptsBuilder) -> Result<Conn, ConnectionError> {
+/// Opens a connection with the [`DEFAULTS`], within this time.
+async fn log_in(opts: OptsBuilder, within: Duration) -> Result<Conn, ConnectionError> {
     let connecting = async {
         let mut connection = open(opts).await.map_err(explain_tls_error)?;
         connection.query_drop(DEFAULTS).await?;
         Ok(connection)
     };
-    timeout(TIMEOUT, connecting)
+    timeout(within, connecting)
         .await
         .map_err(|_| ConnectionError::TimedOut)?
 }

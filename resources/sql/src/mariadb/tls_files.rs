@@ -5,6 +5,8 @@ use std::path::PathBuf;
 use percent_encoding::percent_decode_str;
 use unanimo_dial::{ClientCertificate, ClientCertificateError};
 
+use super::url_settings::split_query;
+
 /// The files in a connection string.
 #[derive(Debug, Default, PartialEq)]
 pub struct TlsFiles {
@@ -16,10 +18,7 @@ pub struct TlsFiles {
 
 /// Removes `ssl_ca`, `ssl_cert` and `ssl_key` from a URL. Also accepts the spellings of other clients, such as `ssl-ca` and `sslcert`.
 pub fn split_url(url: &str) -> Result<(String, TlsFiles), ClientCertificateError> {
-    // An @ in the first name shows that the question mark belongs to a password, which the caller reports.
-    let is_query =
-        |(_, query): &(&str, &str)| !query.split('=').next().is_some_and(|name| name.contains('@'));
-    let Some((base, query)) = url.split_once('?').filter(is_query) else {
+    let Some((base, query)) = split_query(url) else {
         return Ok((url.to_owned(), TlsFiles::default()));
     };
     let (mut issuers, mut certificate, mut key, mut others) = (None, None, None, Vec::new());
