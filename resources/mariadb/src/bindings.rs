@@ -50,7 +50,7 @@ impl<S: PromiseSource> BindingTable for Bindings<S> {
         Box::pin(async move {
             let session = self.0.database().begin_finishing(BEGIN).await?;
             let mut rows = match with_timeout(session.rows(&advance)).await? {
-                Err(failure) if failure.is_refusal(NO_TABLE) => Vec::new(),
+                Err(failure) if failure.has_code(NO_TABLE) => Vec::new(),
                 rows => rows?,
             };
             try_with_timeout(session.run("commit")).await?;

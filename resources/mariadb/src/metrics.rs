@@ -12,9 +12,18 @@ const LOST: &str = "unanimo_mariadb_lost_promises";
 const REAPPEARED: &str = "unanimo_mariadb_reappeared_transactions";
 const FAILED_SWEEPS: &str = "unanimo_mariadb_failed_sweeps_total";
 const GROUP_COMMITS: &str = "unanimo_mariadb_group_commits_total";
+const STRAY_COMMITS: &str = "unanimo_mariadb_stray_commits_total";
 
 #[cfg(test)]
-const ALL: [&str; 6] = [PROMISES, OLDEST, LOST, REAPPEARED, FAILED_SWEEPS, GROUP_COMMITS];
+const ALL: [&str; 7] = [
+    STRAY_COMMITS,
+    PROMISES,
+    OLDEST,
+    LOST,
+    REAPPEARED,
+    FAILED_SWEEPS,
+    GROUP_COMMITS,
+];
 
 /// The metrics of one participant.
 pub(crate) struct Metrics {
@@ -57,7 +66,13 @@ impl Metrics {
             Unit::Count,
             "Failed checks of the promises. The gauges keep their last values."
         );
+        describe_counter!(
+            STRAY_COMMITS,
+            Unit::Count,
+            "Calls of reserve that have ended their SQL transaction. Their committed changes stay. Alert if it rises."
+        );
         let name = participant.to_string();
+        counter!(STRAY_COMMITS, "participant" => name.clone()).increment(0);
         let metrics = Self {
             promises: gauge!(PROMISES, "participant" => name.clone()),
             oldest: gauge!(OLDEST, "participant" => name.clone()),
@@ -84,6 +99,10 @@ impl Metrics {
         self.lost.set(lost as f64);
         self.reappeared.set(reappeared as f64);
     }
+}
+
+pub(crate) fn count_stray_commit(participant: &ParticipantId) {
+    counter!(STRAY_COMMITS, "participant" => participant.to_string()).increment(1);
 }
 
 pub(crate) fn count_group_commit(participant: &ParticipantId, result: &Result<(), ResourceError>) {

@@ -30,10 +30,11 @@ use crate::branch::branches::Branch;
 use crate::branch::database::Database;
 use crate::connections::deadline::with_timeout;
 use crate::connections::failure::{BoxError, Failure};
-use crate::connections::session::{RELEASE_GUARD, Start};
+use crate::connections::session::{BEGIN, RELEASE_GUARD};
 use crate::connections::sql::Sql;
 use crate::hold_table;
-use crate::names::Redo;
+use crate::metrics::count_stray_commit;
+use crate::names::{Names, Redo};
 use crate::table;
 use decision_statements::{DecisionStatements, key};
 use group_commit::GroupCommit;
@@ -112,7 +113,9 @@ pub trait Reservation: Send + Sync + 'static {
     ///
     /// - The linger delays the visibility of effects, also to `reserve`, and the answer to an initiator that waits for them.
     /// - In a batch, `confirm` gets error 1205 instead of waiting for a lock. After any error the batch rolls back, and its confirms run
-    ///   again individually. Batching backs off while batches keep failing. A `confirm` must release its `GET_LOCK` after an error, too.
+    ///   again individually. Batching backs off while batches keep failing.
+    /// - The confirms of a batch share a session: each starts in the participant's database and role, but sees the variables, temporary
+    ///   tables and prepared statements of the earlier ones.
     /// - A faulty `confirm` affects its whole batch. If it hangs, the batch waits. If it commits, or succeeds after a rollback or a
     ///   deadlock, all branches of the batch are set aside, with the exception that [`confirm`](Self::confirm) names, and the process stops
     ///   batching.
@@ -174,10 +177,10 @@ impl<R: Reservation> Reservations<R> {
         }
         let deadline = database.deadline();
         let begun = match shares_journal {
-            false => database.begin(transaction, Start::Early, deadline).await?,
+            false => database.begin(transaction, BEGIN, deadline).await?,
             true => self.journal().begin_locked(transaction, deadline).await?,
         };
-        let Some((mut session, call)) = begun else {
+        let Some((session, call)) = begun else {
             return Ok(database.exhausted());
         };
         let rollback = database.rollback_statements(transaction);
@@ -224,6 +227,7 @@ impl<R: Reservation> Reservations<R> {
             Ok(Vote::No { reason }) => Failure::Refused(reason),
             Err(failure) => failure,
         };
+        report_if_ended(database.names(), transaction, &refused);
         match shares_journal {
             false => database.refuse(refused, session, call, &rollback).await,
             true => {
@@ -233,6 +237,19 @@ impl<R: Reservation> Reservations<R> {
                     .await
             }
         }
+    }
+}
+
+/// Tells the operator of a `reserve` that has ended its SQL transaction. No `cancel` follows, so its committed changes stay.
+fn report_if_ended(names: &Names, transaction: TransactionId, failure: &Failure) {
+    if let Failure::Ended = failure {
+        count_stray_commit(&names.participant);
+        tracing::error!(
+            participant = %names.participant,
+            %transaction,
+            "a reserve ended its SQL transaction, and is refused: undo the changes that it has committed, and remove its COMMIT, \
+             START TRANSACTION or DDL"
+        );
     }
 }
 

@@ -20,7 +20,7 @@ use crate::connections::deadline::{
 };
 use crate::connections::failure::Failure;
 use crate::connections::pool::{ParticipantDialer, Pool};
-use crate::connections::session::{BEGIN, ROLLBACK, Session, Start};
+use crate::connections::session::{BEGIN, ROLLBACK, Session};
 use crate::flavor::{Flavor, YEAR};
 use crate::journal::{Journal, tables};
 use crate::names::{Incarnation, Names};
@@ -187,7 +187,7 @@ impl Database {
     pub(crate) async fn begin(
         &self,
         transaction: TransactionId,
-        start: impl Into<Start<'_>>,
+        start: &str,
         deadline: Instant,
     ) -> Result<Option<(Session, Call)>, ResourceError> {
         let begun = self.begin_reading::<Row>(transaction, start, deadline);
@@ -198,10 +198,9 @@ impl Database {
     pub(crate) async fn begin_reading<R: FromRow + Send + 'static>(
         &self,
         transaction: TransactionId,
-        start: impl Into<Start<'_>>,
+        start: &str,
         deadline: Instant,
     ) -> Result<Option<(Session, Call, Vec<R>)>, ResourceError> {
-        let start = start.into();
         self.take_over().await?;
         loop {
             let remaining = deadline.saturating_duration_since(Instant::now());
@@ -226,10 +225,7 @@ impl Database {
     }
 
     /// Begins an SQL transaction on a connection for decisions, with idempotent statements.
-    pub(crate) async fn begin_finishing(
-        &self,
-        start: impl Into<Start<'_>>,
-    ) -> Result<Session, ResourceError> {
+    pub(crate) async fn begin_finishing(&self, start: &str) -> Result<Session, ResourceError> {
         let (session, _) = self.finish_reading::<Row>(start).await?;
         Ok(session)
     }
@@ -247,9 +243,8 @@ impl Database {
     /// Like [`begin_finishing`](Self::begin_finishing), and returns the rows of the only query among the statements.
     pub(crate) async fn finish_reading<R: FromRow + Send + 'static>(
         &self,
-        start: impl Into<Start<'_>>,
+        start: &str,
     ) -> Result<(Session, Vec<R>), ResourceError> {
-        let start = start.into();
         self.take_over().await?;
         self.begin_on(&self.finishing, start).await
     }
@@ -257,16 +252,16 @@ impl Database {
     /// Like [`finish_reading`](Self::finish_reading), on a connection for holds.
     pub(crate) async fn begin_hold<R: FromRow + Send + 'static>(
         &self,
-        start: impl Into<Start<'_>>,
+        start: &str,
     ) -> Result<(Session, Vec<R>), ResourceError> {
-        self.begin_on(&self.holds, start.into()).await
+        self.begin_on(&self.holds, start).await
     }
 
     /// Begins an SQL transaction on a connection of this pool, with idempotent statements. Returns the rows of the only query among them.
     async fn begin_on<R: FromRow + Send + 'static>(
         &self,
         pool: &Pool,
-        start: Start<'_>,
+        start: &str,
     ) -> Result<(Session, Vec<R>), ResourceError> {
         loop {
             let Some(permit) = pool.permit(Instant::now() + TIMEOUT).await else {

@@ -18,8 +18,10 @@ pub(crate) const XA_DENIED: u16 = 1401;
 /// A null value in a `not null` column. In the `participant` column of a promise it means that this process has lost its liveness lock, or
 /// that the transaction is closed.
 const NO_PARTICIPANT: u16 = 1048;
-/// The table exists already.
-pub(crate) const TABLE_EXISTS: u16 = 1050;
+/// A lock timeout, after which the server rolls back the whole transaction only with `innodb_rollback_on_timeout`.
+pub(crate) const LOCK_TIMEOUT: u16 = 1205;
+/// The errors after which the server rolls back the whole transaction: a deadlock, a changed row, too many locks.
+pub(crate) const ROLLS_BACK: [u16; 3] = [1213, 1020, 1206];
 /// The table does not exist.
 pub(crate) const NO_TABLE: u16 = 1146;
 /// There is no such savepoint.
@@ -85,9 +87,9 @@ impl Failure {
         }
     }
 
-    /// Whether the server refused the statement with this code, which [`text`] appends to the reason.
-    pub(crate) fn is_refusal(&self, code: u16) -> bool {
-        matches!(self, Self::Refused(reason) if reason.ends_with(&format!("({code})")))
+    /// Whether the server answered with this code, which [`text`] appends to the reason.
+    pub(crate) fn has_code(&self, code: u16) -> bool {
+        matches!(self, Self::Refused(reason) | Self::Busy(reason) if reason.ends_with(&format!("({code})")))
     }
 
     /// The reason of a No. Returns an error if the server may still have locks or changes of the branch.
@@ -190,7 +192,6 @@ pub(crate) fn code(error: &mysql_async::Error) -> Option<u16> {
 mod tests {
     use super::*;
 
-    /// A commit can reach the server's limit, because the library commits a reservation with a prepared statement.
     #[test]
     fn too_many_prepared_statements_is_a_retryable_failure() {
         let error = mysql_async::Error::Server(ServerError {
@@ -198,6 +199,6 @@ mod tests {
             message: "Can't create more than max_prepared_stmt_count statements".to_owned(),
             state: "42000".to_owned(),
         });
-        assert!(matches!(Failure::of_commit(error), Failure::Busy(_)));
+        assert!(matches!(Failure::of_operation(error.into()), Failure::Busy(_)));
     }
 }

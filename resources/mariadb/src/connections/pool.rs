@@ -1,11 +1,12 @@
-//! A participant's connection pools. Unlike the driver's own pool they never reset connections, because a reset after `XA PREPARE` loses
-//! the commit.
+//! A participant's connection pools. A connection returns to its pool only after its branch has left it, because it is reset then,
+//! and on MariaDB a reset after `XA PREPARE` loses the commit.
 
 use std::sync::Arc;
 
 use mysql_async::prelude::Queryable as _;
 use tokio::sync::Mutex;
 use unanimo_sql::Dialer;
+use unanimo_sql::mariadb::baseline::Baseline;
 
 use super::checked::CheckedConnection;
 use super::connection::{ConnectionError, Target};
@@ -33,8 +34,9 @@ pub(crate) struct PooledConnection {
     pub(crate) flavor: Flavor,
     /// The server's version.
     pub(crate) version: (u16, u16, u16),
-    /// Whether the next SQL transaction was begun in advance, and its guard savepoint is set.
-    pub(crate) has_begun: bool,
+    pub(crate) baseline: Baseline,
+    /// The query that takes the connection's named lock, and returns whether it has.
+    take_lock: String,
 }
 
 impl Dialer for ParticipantDialer {
@@ -42,7 +44,7 @@ impl Dialer for ParticipantDialer {
     type Error = ConnectionError;
 
     async fn connect(&self) -> Result<PooledConnection, ConnectionError> {
-        let connection = self
+        let (connection, baseline, take_lock) = self
             .target
             .connect_named(&self.names.locks(), &self.settings)
             .await?;
@@ -51,7 +53,8 @@ impl Dialer for ParticipantDialer {
             flavor: self.names.flavor,
             version: connection.server_version(),
             connection: Arc::new(Mutex::new(CheckedConnection::new(connection))),
-            has_begun: false,
+            baseline,
+            take_lock,
         })
     }
 
@@ -67,6 +70,16 @@ impl PooledConnection {
     /// Whether the connection may return to its pool. If an operation has kept a handle, it closes with the last handle instead.
     pub(crate) fn is_reusable(&mut self) -> bool {
         Arc::get_mut(&mut self.connection).is_some_and(|connection| connection.get_mut().is_reusable())
+    }
+
+    /// Restores the session's baseline. Returns false if another connection has taken this one's named lock meanwhile.
+    pub(crate) async fn reset(&self) -> Result<bool, mysql_async::Error> {
+        let mut connection = self.connection.lock().await;
+        connection.usable()?.reset().await?;
+        let locked = connection
+            .run(&format!("{}; {}", self.baseline.session(), self.take_lock))
+            .await?;
+        Ok(locked.first().and_then(|row| row.get_opt(0)) == Some(Ok(true)))
     }
 
     pub(crate) async fn close(self) {

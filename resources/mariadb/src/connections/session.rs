@@ -1,16 +1,19 @@
-//! An open SQL transaction, with checks that the operation does not end it.
+//! An open SQL transaction that is lent to a service's methods.
+//!
+//! Outside of XA the server cannot keep a method from ending the transaction, so a guard detects that. Whatever a method changes in the
+//! session reaches neither the library's statements nor the next transaction: see [`Baseline`](unanimo_sql::mariadb::baseline::Baseline).
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
 
-use mysql_async::prelude::{FromRow, Queryable as _};
+use mysql_async::prelude::FromRow;
 use mysql_async::{Params, Row};
 use tokio::sync::{OwnedMutexGuard, OwnedSemaphorePermit};
 use unanimo_participant::TransactionId;
 
 use super::checked::CheckedConnection;
-use super::failure::{BoxError, Failure, TABLE_EXISTS, log_if_fault};
+use super::deadline::with_timeout;
+use super::failure::{BoxError, Failure, LOCK_TIMEOUT, ROLLS_BACK, log_if_fault};
 use super::pool::Lease;
 use super::sql::Sql;
 use crate::flavor::Flavor;
@@ -25,63 +28,27 @@ pub(crate) const RELEASE_GUARD: &str = "release savepoint unanimo_guard";
 /// plain rollback, and would stay on the idle connection.
 pub(crate) const ROLLBACK: &str = "rollback; unlock tables";
 
-/// A connection that was idle for less than this is assumed to be open, without a check. Servers keep idle connections for at least a
-/// second.
-const MAX_UNCHECKED_IDLE: Duration = Duration::from_millis(500);
-
-/// How an SQL transaction begins.
-#[derive(Clone, Copy)]
-pub(crate) enum Start<'a> {
-    /// Like [`BEGIN`], but without a round trip if the connection's last commit has already begun this transaction. If the server has
-    /// closed the connection since then, the first query fails.
-    Early,
-    /// Begins like `Early`, and then runs this query with these parameters: see [`Session::run_with`].
-    EarlyWith(&'a str, &'a Params),
-    /// Begins with these statements, of which at most one is a query.
-    Statements(&'a str),
-}
-
-impl<'a> From<&'a str> for Start<'a> {
-    fn from(statements: &'a str) -> Self {
-        Self::Statements(statements)
-    }
-}
-
-impl<'a> From<&'a String> for Start<'a> {
-    fn from(statements: &'a String) -> Self {
-        Self::Statements(statements)
-    }
-}
-
 /// An open SQL transaction. Dropping it closes the connection, and the server rolls back, unless the branch is prepared.
 pub(crate) struct Session {
     lease: Lease,
-    /// Whether the connection must not be reused: see [`Session::check_leftover_table`].
-    is_stale: AtomicBool,
+    /// Whether a method has run since the library last restored the database and the role.
+    needs_scope: AtomicBool,
     /// The transaction of the first method that the service has run, for the log.
     transaction: OnceLock<TransactionId>,
 }
 
 impl Session {
-    /// Begins, and returns the rows of the only query among the statements.
+    /// Begins with these statements, and returns the rows of the only query among them.
     pub(crate) async fn begin<R: FromRow + Send + 'static>(
-        mut lease: Lease,
-        start: Start<'_>,
+        lease: Lease,
+        start: &str,
     ) -> Result<(Self, Vec<R>), Failure> {
-        let has_begun = std::mem::take(&mut lease.has_begun) && lease.idle_time() < MAX_UNCHECKED_IDLE;
         let session = Self {
             lease,
-            is_stale: AtomicBool::new(false),
+            needs_scope: AtomicBool::new(false),
             transaction: OnceLock::new(),
         };
-        if matches!(start, Start::Early | Start::EarlyWith(..)) && !has_begun {
-            session.run(BEGIN).await?;
-        }
-        let rows = match start {
-            Start::Early => Vec::new(),
-            Start::EarlyWith(query, values) => convert(session.run_with(query, values.clone()).await?)?,
-            Start::Statements(statements) => session.rows(statements).await?,
-        };
+        let rows = session.rows(start).await?;
         Ok((session, rows))
     }
 
@@ -91,9 +58,14 @@ impl Session {
         transaction: TransactionId,
         method: impl FnOnce(Sql) -> F,
     ) -> Result<T, Failure> {
+        // The previous method of a batch belongs to another transaction.
+        if self.needs_scope.load(Ordering::Relaxed) && self.transaction.get() != Some(&transaction) {
+            self.run("do 0").await?;
+        }
         let mut connection = self.connection()?;
         connection.usable().map_err(Failure::of_guard)?;
         self.transaction.get_or_init(|| transaction);
+        self.needs_scope.store(true, Ordering::Relaxed);
         let sql = Sql {
             connection,
             transaction,
@@ -106,21 +78,26 @@ impl Session {
             Err(error) => error,
         };
         log_if_fault(transaction, &*error);
-        Err(self.check_leftover_table(Failure::of_operation(error)).await)
+        Err(Failure::of_operation(error))
     }
 
-    /// A temporary table survives a rollback, so a method that fails before it drops one would fail all later methods on the connection.
-    /// If that may be the cause of this failure, retires the connection, and makes the failure retryable.
-    async fn check_leftover_table(&self, failure: Failure) -> Failure {
-        if !failure.is_refusal(TABLE_EXISTS) {
+    /// Replaces the refusal of a `reserve` if it has ended its SQL transaction first, as a helper with its own `BEGIN` and `COMMIT` does.
+    /// The refusal would report a clean abort, or invite a retry that repeats the committed changes.
+    pub(crate) async fn check_refusal(&self, failure: Failure) -> Failure {
+        let is_refusal = matches!(failure, Failure::Refused(_) | Failure::Busy(_));
+        if !is_refusal || ROLLS_BACK.iter().any(|code| failure.has_code(*code)) {
             return failure;
         }
-        self.is_stale.store(true, Ordering::Relaxed);
-        match (failure, self.run(RELEASE_GUARD).await) {
-            // The method has committed, as by creating a permanent table, so a retry would repeat effects.
-            (_, Err(Failure::Ended)) => Failure::Ended,
-            (Failure::Refused(reason), Ok(())) if !self.lease.is_new => Failure::Busy(reason),
-            (failure, _) => failure,
+        let check = match failure.has_code(LOCK_TIMEOUT) {
+            true => self
+                .rows::<bool>("select @@innodb_rollback_on_timeout")
+                .await
+                .is_ok_and(|rows| rows == [false]),
+            false => true,
+        };
+        match check && matches!(self.run(RELEASE_GUARD).await, Err(Failure::Ended)) {
+            true => Failure::Ended,
+            false => failure,
         }
     }
 
@@ -137,68 +114,21 @@ impl Session {
             .map_err(Failure::of_guard)
     }
 
-    /// Executes a last change and commits. Returns an error if the operation has ended the SQL transaction. MariaDB gets a single
-    /// compound statement, because it would send a reply packet for each separate statement.
-    ///
-    /// Also begins the next SQL transaction: it disables autocommit and sets a savepoint. An idle connection with such a transaction holds
-    /// no locks.
-    pub(crate) async fn commit(&mut self, change: &str, values: Params) -> Result<(), Failure> {
-        self.commit_then(change, None, values).await.map(drop)
+    /// Executes a last change and commits. Returns an error if the operation has ended the SQL transaction.
+    pub(crate) async fn commit(&self, change: &str, values: Params) -> Result<(), Failure> {
+        let commit = with_literals(&format!("{RELEASE_GUARD}; {change}; commit"), values);
+        self.run_to_commit(&commit).await.map(drop)
     }
 
-    /// Like [`commit`](Self::commit), and returns the rows of the query in `then`, which follows the commit. The query must not read a
-    /// table, because the next SQL transaction would inherit its snapshot.
-    pub(crate) async fn commit_then(
-        &mut self,
-        change: &str,
-        then: Option<&str>,
-        values: Params,
-    ) -> Result<Vec<Row>, Failure> {
-        // Sets `autocommit` again, because the operation may have changed it.
-        let begin = format!("set autocommit = 0; {SET_GUARD}");
-        let then = then.map_or_else(String::new, |query| format!("; {query}"));
-        let mut commit = format!("{RELEASE_GUARD}; {change}; commit; {begin}{then}");
-        if self.lease.flavor == Flavor::MariaDb {
-            commit = format!("begin not atomic {commit}; end");
-        }
-        let committed = self.run_with(&commit, values).await?;
-        self.log_if_fault(&committed);
-        let rows = committed.map_err(Failure::of_commit)?;
-        self.lease.has_begun = true;
-        Ok(rows)
+    /// Runs statements of this library that include a commit or an `XA PREPARE`, and returns their rows.
+    pub(crate) async fn run_to_commit(&self, statements: &str) -> Result<Vec<Row>, Failure> {
+        self.run_in_scope(statements).await?.map_err(Failure::of_commit)
     }
 
-    /// Runs statements of this library that end with a commit or an `XA PREPARE`.
-    pub(crate) async fn run_to_commit(&self, statements: &str) -> Result<(), Failure> {
-        let committed = self.connection()?.run(statements).await;
-        self.log_if_fault(&committed);
-        committed.map(drop).map_err(Failure::of_commit)
-    }
-
-    /// Runs SQL of this library with parameters, in one round trip. MariaDB gets one prepared statement. MySQL gets text, which may have
-    /// several statements.
-    async fn run_with(
-        &self,
-        sql: &str,
-        values: Params,
-    ) -> Result<Result<Vec<Row>, mysql_async::Error>, Failure> {
-        let mut connection = self.connection()?;
-        Ok(match self.lease.flavor {
-            Flavor::MariaDb => connection.run_prepared(sql, values).await,
-            Flavor::MySql => connection.run(&with_literals(sql, values)).await,
-        })
-    }
-
-    /// Runs a statement of this library, and returns the number of rows that it changed. A statement with values is prepared.
+    /// Runs a statement of this library, and returns the number of rows that it changed.
     pub(crate) async fn change(&self, statement: &str, values: Params) -> Result<u64, Failure> {
-        let mut connection = self.connection()?;
-        let connection = connection.usable().map_err(Failure::of_guard)?;
-        let done = match values {
-            Params::Empty => connection.query_drop(statement).await,
-            values => connection.exec_drop(statement, values).await,
-        };
-        done.map_err(Failure::of_guard)?;
-        Ok(connection.affected_rows())
+        self.run(&with_literals(statement, values)).await?;
+        Ok(self.connection()?.affected_rows())
     }
 
     /// The rows of the only query among these statements of this library.
@@ -206,9 +136,24 @@ impl Session {
         &self,
         statements: &str,
     ) -> Result<Vec<R>, Failure> {
-        let rows = self.connection()?.run(statements).await;
+        let rows = self.run_in_scope(statements).await?.map_err(Failure::of_guard)?;
+        Ok(rows.into_iter().map(R::from_row).collect())
+    }
+
+    /// Runs statements of this library in its own database and role, whatever a method has chosen.
+    async fn run_in_scope(&self, statements: &str) -> Result<Result<Vec<Row>, mysql_async::Error>, Failure> {
+        let mut connection = self.connection()?;
+        let rows = match self.needs_scope.load(Ordering::Relaxed) {
+            true => {
+                connection
+                    .run(&format!("{}; {statements}", self.lease.baseline.scope()))
+                    .await
+            }
+            false => connection.run(statements).await,
+        };
+        self.needs_scope.fetch_and(rows.is_err(), Ordering::Relaxed);
         self.log_if_fault(&rows);
-        convert(rows)
+        Ok(rows)
     }
 
     /// Logs a fault of a statement that follows a service's method, because it may only cause a No.
@@ -243,11 +188,26 @@ impl Session {
         self.lease.permit()
     }
 
-    /// Returns the connection to the pool, unless it is stale. The SQL transaction must have ended.
-    pub(crate) fn end(mut self) {
-        if !self.is_stale.into_inner() && self.lease.is_reusable() {
-            self.lease.release();
+    /// Returns the connection to the pool, if it is reusable. The SQL transaction must have ended. A session that was lent is reset first,
+    /// in the background, because no caller has to wait for that.
+    pub(crate) fn end(self) {
+        let mut lease = self.lease;
+        if !lease.is_reusable() {
+            return;
         }
+        if self.transaction.get().is_none() {
+            return lease.release();
+        }
+        tokio::spawn(async move {
+            match with_timeout(lease.reset()).await {
+                Ok(Ok(true)) => lease.release(),
+                result => tracing::debug!(
+                    connection = lease.id,
+                    ?result,
+                    "session not reset; closing its connection"
+                ),
+            }
+        });
     }
 
     /// Closes the connection. A prepared branch stays at the server.
@@ -262,8 +222,8 @@ impl Session {
 }
 
 /// Replaces each `?` by its value, and repeats the values if several statements need them. The library's values are ids, names and
-/// hexadecimal digits, which read the same in every `sql_mode`.
-fn with_literals(sql: &str, values: Params) -> String {
+/// hexadecimal digits, which read the same in every `sql_mode`. Prepared statements would not outlast the next reset.
+pub(crate) fn with_literals(sql: &str, values: Params) -> String {
     let Params::Positional(values) = values else {
         return sql.to_owned();
     };
@@ -272,14 +232,6 @@ fn with_literals(sql: &str, values: Params) -> String {
     parts
         .zip(values.iter().cycle())
         .fold(first, |text, (part, value)| text + &value.as_sql(false) + part)
-}
-
-fn convert<R: FromRow>(rows: Result<Vec<Row>, mysql_async::Error>) -> Result<Vec<R>, Failure> {
-    Ok(rows
-        .map_err(Failure::of_guard)?
-        .into_iter()
-        .map(R::from_row)
-        .collect())
 }
 
 /// Whether MariaDB knows `innodb_snapshot_isolation`, which is enabled by default since 11.6.2.

@@ -12,7 +12,7 @@ use super::decision_statements::{LockedRow, RowState, key};
 use super::{Reservation, Reservations};
 use crate::connections::deadline::{TIMEOUT, with_timeout};
 use crate::connections::failure::Failure;
-use crate::connections::session::{ROLLBACK, Session, Start};
+use crate::connections::session::{ROLLBACK, Session, with_literals};
 use crate::flavor::Flavor;
 
 impl<R: Reservation> Reservations<R> {
@@ -44,7 +44,7 @@ impl<R: Reservation> Reservations<R> {
     /// Applies a decision. Idempotent. Returns false if there is no reservation.
     async fn end(&self, transaction: TransactionId, end: End) -> Result<bool, ResourceError> {
         let _permit = self.database.decision_queue().admit_decision(TIMEOUT).await?;
-        let (mut session, found) = self.lock(transaction).await?;
+        let (session, found) = self.lock(transaction).await?;
         let Some(row) = found else {
             self.database.roll_back(session, ROLLBACK).await?;
             // An earlier attempt may have cancelled the reservation with a commit that is not durable yet. A shared journal needs no flush:
@@ -99,7 +99,7 @@ impl<R: Reservation> Reservations<R> {
     /// The statement that records the end of a reservation in its locked row.
     fn end_statement(&self, end: End) -> &str {
         match end {
-            End::Confirm => &self.decisions.statements.confirm_locked,
+            End::Confirm => &self.decisions.statements.confirm,
             End::Cancel => &self.decisions.statements.cancel,
         }
     }
@@ -107,9 +107,8 @@ impl<R: Reservation> Reservations<R> {
     /// Begins an SQL transaction, locks and reads the row of a reservation, and sets its intent. The caller has to roll back, or to commit
     /// with an [`end_statement`](Self::end_statement).
     async fn lock(&self, transaction: TransactionId) -> Result<(Session, Option<LockedRow>), ResourceError> {
-        let key = key(transaction);
-        let start = Start::EarlyWith(&self.decisions.statements.lock, &key);
-        let (session, found) = self.database.finish_reading(start).await?;
+        let start = with_literals(&self.decisions.statements.lock, key(transaction));
+        let (session, found) = self.database.finish_reading(&start).await?;
         Ok((session, found.into_iter().next().and_then(LockedRow::new)))
     }
 

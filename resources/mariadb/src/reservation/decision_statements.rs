@@ -11,8 +11,7 @@ use unanimo_participant::TransactionId;
 
 use super::confirm_queue::MAX_BATCH;
 use crate::branch::database::DECISION_LOCK_TIMEOUTS;
-use crate::connections::session::ROLLBACK;
-use crate::flavor::Flavor;
+use crate::connections::session::{BEGIN, ROLLBACK};
 use crate::names::Names;
 
 /// The columns of a [`LockedRow`]: transaction, operation, whether it is undecided (null without a reservation), whether it had an intent.
@@ -55,12 +54,9 @@ impl LockedRow {
 
 /// The statements for one reservation. Their parameter is its [`key`].
 pub(super) struct DecisionStatements {
-    /// Locks and reads a [`LockedRow`], and sets the intent. On MariaDB an upsert does all that in one statement; `update` has no
-    /// `returning`. It inserts a placeholder for a missing row, and changes an earlier intent: in both cases the caller has to roll back.
+    /// Begins an SQL transaction, locks and reads a [`LockedRow`], and sets the intent.
     pub(super) lock: String,
     pub(super) confirm: String,
-    /// Like `confirm`, but the row has to exist. An upsert is faster than an `update`.
-    pub(super) confirm_locked: String,
     /// Leaves a committed row unchanged.
     pub(super) cancel: String,
     clear_intent: String,
@@ -68,7 +64,7 @@ pub(super) struct DecisionStatements {
 
 /// The statements for a group commit. Their parameters are [`batch_keys`].
 pub(super) struct BatchStatements {
-    /// Locks and reads each [`LockedRow`] that no other SQL transaction has locked.
+    /// Begins an SQL transaction, and locks and reads each [`LockedRow`] that no other SQL transaction has locked.
     pub(super) lock: String,
     /// Also disables lock waits, until `confirm` or `roll_back`. `lock` must not disable them, because it would then fail at a locked row
     /// instead of skipping it.
@@ -81,38 +77,9 @@ pub(super) struct BatchStatements {
 
 impl DecisionStatements {
     pub(super) fn new(names: &Names) -> Self {
-        let (rows, participant) = (RowStatements::new(names, 1), names.owner());
-        if names.flavor == Flavor::MySql {
-            return Self {
-                lock: format!("{}; {}", rows.lock, rows.set_intent),
-                confirm_locked: rows.confirm.clone(),
-                confirm: rows.confirm,
-                cancel: rows.cancel,
-                clear_intent: rows.clear_intent,
-            };
-        }
-        // `returning` shows only the new values, so a second intent has to differ from the first.
-        let (placeholder, intent, state) = match names.shares_journal {
-            false => (
-                format!(
-                    "unanimo_branches (participant, transaction, started_by, commits) values ('{participant}', ?, 'missing', 0)"
-                ),
-                "started_by = if(started_by = 'intent', 'second', 'intent')",
-                "if(started_by = 'missing', null, commits = 0), started_by = 'second'",
-            ),
-            true => (
-                // The explicit position keeps the server from allocating one.
-                format!(
-                    "unanimo_promises (transaction, participant, position) values (?, '{participant}', 1)"
-                ),
-                "is_committed = is_committed + (waiting_since is not null)",
-                "if(is_committed, waiting_since is not null, null), is_committed > 1",
-            ),
-        };
-        let upsert = format!("insert into {placeholder} on duplicate key update");
+        let rows = RowStatements::new(names, 1);
         Self {
-            lock: format!("{upsert} {intent} returning transaction, operation, {state}"),
-            confirm_locked: format!("{upsert} {}", rows.mark),
+            lock: format!("{BEGIN}; {}; {}", rows.lock, rows.set_intent),
             confirm: rows.confirm,
             cancel: rows.cancel,
             clear_intent: rows.clear_intent,
@@ -130,8 +97,8 @@ impl BatchStatements {
         let rows = RowStatements::new(names, MAX_BATCH);
         let no_waits = "set innodb_lock_wait_timeout = 0, lock_wait_timeout = 0";
         Self {
-            lock: format!("{} skip locked", rows.lock),
-            set_intents: format!("begin not atomic {}; {no_waits}; end", rows.set_intent),
+            lock: format!("{BEGIN}; {} skip locked", rows.lock),
+            set_intents: format!("{}; {no_waits}", rows.set_intent),
             clear_intents: rows.clear_intent,
             confirm: format!("{}; set {DECISION_LOCK_TIMEOUTS}", rows.confirm),
             roll_back: format!("{ROLLBACK}; set {DECISION_LOCK_TIMEOUTS}"),
@@ -144,7 +111,7 @@ pub(super) fn key(transaction: TransactionId) -> Params {
     (transaction.to_string(),).into()
 }
 
-/// The parameters that select these transactions. Padded with nulls, so that one prepared statement serves all batch sizes.
+/// The parameters that select these transactions. Padded with nulls, so that one statement serves all batch sizes.
 pub(super) fn batch_keys(transactions: impl Iterator<Item = TransactionId>) -> Params {
     let keys = transactions.map(|transaction| Some(transaction.to_string()));
     keys.chain(repeat(None))
@@ -160,8 +127,6 @@ struct RowStatements {
     clear_intent: String,
     confirm: String,
     cancel: String,
-    /// The assignments of `confirm`.
-    mark: String,
 }
 
 impl RowStatements {
@@ -189,7 +154,6 @@ impl RowStatements {
             clear_intent: format!("update {table} set {no_intent} where {undecided}"),
             confirm: format!("update {table} set {mark} where {filter}"),
             cancel: format!("delete from unanimo_branches where {undecided}"),
-            mark,
         }
     }
 
@@ -212,7 +176,6 @@ impl RowStatements {
             clear_intent: format!("update {table} set is_committed = false where {undecided}"),
             confirm: format!("update {table} set {mark} where {filter}"),
             cancel: format!("update {table} set {end}, is_committed = false where {undecided}"),
-            mark,
         }
     }
 }

@@ -20,7 +20,7 @@ use super::decision_statements::{BatchStatements, Columns, LockedRow, batch_keys
 use super::{Reservation, Reservations};
 use crate::connections::deadline::{TIMEOUT, with_timeout};
 use crate::connections::failure::Failure;
-use crate::connections::session::{Session, Start};
+use crate::connections::session::{Session, with_literals};
 use crate::metrics::count_group_commit;
 use crate::names::Names;
 
@@ -107,8 +107,8 @@ impl<R: Reservation> Reservations<R> {
         }
         let all = batch_keys(batch.iter().map(|call| call.transaction));
         // An early return closes the connection, so that no other decision inherits the disabled lock waits.
-        let (mut session, rows) = database
-            .finish_reading(Start::EarlyWith(&statements.lock, &all))
+        let (session, rows) = database
+            .finish_reading(&with_literals(&statements.lock, all))
             .await?;
         let mut batch = select_locked(batch, rows);
         let applying = self.apply_batch(&session, &mut batch);

@@ -15,13 +15,14 @@ use unanimo_participant::shared_journal::{
 };
 use unanimo_participant::{Bytes, Preparation, ResourceError, TransactionId};
 
+use super::report_if_ended;
 use crate::branch::branches::{Branch, Call};
 use crate::branch::database::{BATCH, Database};
 use crate::connections::deadline::{
     TIMEOUT, statement_timed_out, try_with_timeout, unavailable, with_timeout,
 };
 use crate::connections::failure::Failure;
-use crate::connections::session::{Session, Start};
+use crate::connections::session::{BEGIN, RELEASE_GUARD, Session, with_literals};
 use crate::journal::{LivenessLock, tables};
 
 /// Interval at which a waiting operation checks whether the cluster has confirmed the generation.
@@ -214,10 +215,10 @@ impl ReservationJournal {
         loop {
             if let Some(liveness) = self.database.journal().confirmed() {
                 let locks = tables::locks(self.database.names(), transaction, &liveness);
-                let start = Start::EarlyWith(tables::LOCK_BRANCH, &locks);
+                let start = with_literals(&format!("{BEGIN}; {}", tables::LOCK_BRANCH), locks);
                 let begun = self
                     .database
-                    .begin_reading::<(bool, bool)>(transaction, start, deadline);
+                    .begin_reading::<(bool, bool)>(transaction, &start, deadline);
                 let Some((session, call, found)) = begun.await? else {
                     return Ok(None);
                 };
@@ -248,7 +249,7 @@ impl ReservationJournal {
         record: Bytes,
     ) -> Result<Promise, ResourceError> {
         let no = |reason| Ok(Promise::No { reason });
-        let Some((mut session, operation)) = self.database.branches().take_held(transaction) else {
+        let Some((session, operation)) = self.database.branches().take_held(transaction) else {
             return no(format!("{BUSY} the branch has no open SQL transaction"));
         };
         let call = self
@@ -264,8 +265,8 @@ impl ReservationJournal {
         let promise = tables::promise(self.database.names(), &liveness, session.latest_rows());
         let values =
             tables::promise_values(self.database.names(), transaction, request, [&record, &operation]);
-        let promising = session.commit_then(&promise, Some(tables::AFTER_PROMISE), values);
-        let promised = with_timeout(promising).await?;
+        let commit = format!("{RELEASE_GUARD}; {promise}; commit; {}", tables::AFTER_PROMISE);
+        let promised = with_timeout(session.run_to_commit(&with_literals(&commit, values))).await?;
         let reason = match promised {
             Ok(rows) => {
                 let position = rows.first().and_then(|row| row.get(0));
@@ -277,7 +278,10 @@ impl ReservationJournal {
                     self.database.journal().record_promise(&liveness, position),
                 ));
             }
-            Err(failure) => failure.into_reason()?,
+            Err(failure) => {
+                report_if_ended(self.database.names(), transaction, &failure);
+                failure.into_reason()?
+            }
         };
         self.database.roll_back(session, &rollback).await?;
         call.finish(None);

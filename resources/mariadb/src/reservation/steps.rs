@@ -54,7 +54,12 @@ impl<R: Reservation> Steps<R::Operation> for MariaDbSteps<'_, R> {
     async fn reserve(&mut self, operation: &R::Operation) -> Result<Vote, Failure> {
         let service = self.service;
         let method = |mut sql| async move { service.reserve(&mut sql, operation).await };
-        self.session.lend(self.transaction, method).await
+        let refusal = match self.session.lend(self.transaction, method).await {
+            Ok(Vote::No { reason }) => Failure::Refused(reason),
+            Ok(vote) => return Ok(vote),
+            Err(failure) => failure,
+        };
+        Err(self.session.check_refusal(refusal).await)
     }
 
     async fn end(&mut self, end: End, operation: &R::Operation) -> Result<(), Failure> {
@@ -87,9 +92,8 @@ impl<R: Reservation> Steps<R::Operation> for MariaDbSteps<'_, R> {
             return self.session.run("commit").await;
         }
         let insert = hold_table::insert(self.names, hold.id, hold.operation, hold.time);
-        self.session
-            .run(&format!("{RELEASE_GUARD}; {insert}; commit"))
-            .await
+        let commit = format!("{RELEASE_GUARD}; {insert}; commit");
+        self.session.run_to_commit(&commit).await.map(drop)
     }
 
     async fn lock_hold(&mut self, hold: &HoldId) -> Result<Option<StoredHold>, Failure> {

@@ -7,7 +7,7 @@ use unanimo_participant::database::reservations::{NewHold, ReleaseCause, Request
 use unanimo_participant::{Bytes, Preparation, ResourceError, TransactionId};
 
 use super::cancelled_call::kill_if_cancelled;
-use super::{Reservation, Reservations};
+use super::{Reservation, Reservations, report_if_ended};
 use crate::connections::failure::{BoxError, ENDED, Failure};
 use crate::connections::session::{BEGIN, ROLLBACK};
 use crate::hold_table;
@@ -57,7 +57,10 @@ impl<R: Reservation> ReservationStore for Reservations<R> {
                 let _ = database.roll_back(session, ROLLBACK).await;
                 return Err(ResourceError::unavailable(error));
             }
-            Err(failure) => Vote::no(failure.into_reason()?),
+            Err(failure) => {
+                report_if_ended(database.names(), hold.id.placeholder_transaction(), &failure);
+                Vote::no(failure.into_reason()?)
+            }
         };
         database.roll_back(session, ROLLBACK).await?;
         Ok(vote)

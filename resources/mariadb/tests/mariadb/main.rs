@@ -31,6 +31,7 @@ mod reader;
 mod reads_after_commit;
 mod reservations;
 mod reserving_processes;
+mod session_state;
 mod settings;
 #[path = "../../../postgres/tests/postgres/silent_proxy.rs"]
 mod silent_proxy;
@@ -39,7 +40,6 @@ mod stray_commits;
 mod suite;
 mod support;
 mod sweeps;
-mod temporary_tables;
 mod tls;
 mod traps;
 mod unknown_fields;

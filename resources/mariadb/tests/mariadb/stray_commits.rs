@@ -3,12 +3,15 @@
 use unanimo_mariadb::{Reservations, Vote};
 use unanimo_participant::{Bytes, ResourceError, ResourceManager as _, Settlement};
 
+use crate::log;
 use crate::reserving_processes::ReservingProcess;
 use crate::suite::holds::{HOUR, id};
-use crate::support::{Script, Scripts, World, no, transaction, yes};
+use crate::support::{EXPECT_ONE_ROW, Script, Scripts, World, no, transaction, yes};
 
 const SELL: &str = "insert into sold values ('lamp')";
 const FAIL: &str = "signal sqlstate '45000' set message_text = 'sold out'";
+
+const NOT_CLEAN: &str = "its committed changes are not rolled back";
 
 /// A service whose `confirm` and `cancel` both call a stored procedure.
 struct Service {
@@ -147,9 +150,10 @@ async fn a_reserve_that_commits_and_refuses_creates_no_hold() {
     let world = World::new("stray_hold").await;
     let holds = world.reserving().await.holds().await.unwrap();
     let sold_out = Script::new(&["start transaction", FAIL]).bytes();
-    assert_eq!(
-        holds.hold(&id("cart"), sold_out, HOUR).await.unwrap(),
-        Vote::no("sold out (1644)")
+    let vote = holds.hold(&id("cart"), sold_out, HOUR).await.unwrap();
+    assert!(
+        matches!(&vote, Vote::No { reason } if reason.contains(NOT_CLEAN)),
+        "{vote:?}"
     );
     assert_eq!(world.rows::<i64>("select count(*) from unanimo_holds").await, [0]);
 }
@@ -167,4 +171,35 @@ async fn a_reserve_that_commits_is_not_retried_after_the_search_for_expired_hold
         Vote::Yes
     );
     assert_eq!(world.lamps().await.1, 2);
+}
+
+#[tokio::test]
+async fn a_reserve_that_commits_and_then_refuses_reports_no_clean_abort_and_invites_no_retry() {
+    log::start();
+    let timeout = "signal sqlstate 'HY000' set mysql_errno = 1205";
+    for has_folder in [true, false] {
+        let world = World::new(&format!("stray_refusal_{has_folder}")).await;
+        let manager = match has_folder {
+            true => world.reserving().await,
+            false => ReservingProcess::start(&world, "127.0.0.1:1").await.manager,
+        };
+        for (number, last) in (1..).zip([FAIL, timeout, EXPECT_ONE_ROW]) {
+            let reason = no(
+                &manager,
+                number,
+                Script::new(&["begin", SELL, "commit", last]).bytes(),
+            )
+            .await;
+            assert!(
+                reason.contains(NOT_CLEAN) && !reason.starts_with("busy:"),
+                "{reason}"
+            );
+            let id = transaction(number).to_string();
+            assert_eq!(
+                log::lines(&["a reserve ended its SQL transaction", &world.name, &id]),
+                1
+            );
+        }
+        assert_eq!(world.lamps().await.1, 3);
+    }
 }

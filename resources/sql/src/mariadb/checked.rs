@@ -8,7 +8,7 @@ use std::ops::Deref;
 
 use mysql_async::consts::StatusFlags;
 use mysql_async::prelude::Queryable as _;
-use mysql_async::{Conn, Error, Params, QueryResult, Row, TextProtocol};
+use mysql_async::{Conn, Error, QueryResult, Row, TextProtocol};
 
 /// A connection that this library shares with a service's code.
 pub struct CheckedConnection {
@@ -61,13 +61,6 @@ impl CheckedConnection {
     pub async fn run(&mut self, statements: &str) -> Result<Vec<Row>, Error> {
         let was_open = self.status_has_transaction();
         let reply = all_rows(self.usable()?, statements).await;
-        self.confirm(was_open, reply).await
-    }
-
-    /// Like [`run`](Self::run), for one prepared statement.
-    pub async fn run_prepared(&mut self, statement: &str, values: Params) -> Result<Vec<Row>, Error> {
-        let was_open = self.status_has_transaction();
-        let reply = self.usable()?.exec(statement, values).await;
         self.confirm(was_open, reply).await
     }
 

@@ -3,6 +3,7 @@
 // The border to the project's other crates; the names that services use are documented, and re-exported there.
 #![allow(missing_docs)]
 
+pub mod baseline;
 pub mod checked;
 pub mod connection_string;
 pub mod connector;

@@ -15,6 +15,7 @@ use tokio::time::timeout;
 use unanimo_core::{error_chain, normalize_pem, panic_text, trim_secret};
 use unanimo_dial::{ClientCertificate, HostAddresses, TrustCache, explain_certificate_error};
 
+use super::baseline::Baseline;
 use super::tls::{read_identity, with_system_roots};
 
 /// Default timeout of a connection attempt. The operating system's default is several minutes.
@@ -181,15 +182,22 @@ impl Target {
         Ok(connection)
     }
 
-    /// Opens a connection that may change data. It holds a named lock, so that the next run can find and kill it.
-    pub async fn connect_named(&self, lock_prefix: &str, settings: &str) -> Result<Conn, ConnectionError> {
+    /// Opens a connection that may change data. It holds a named lock, so that the next run can find and kill it. Also returns the
+    /// session's baseline, and the query that takes the lock again after a reset.
+    pub async fn connect_named(
+        &self,
+        lock_prefix: &str,
+        settings: &str,
+    ) -> Result<(Conn, Baseline, String), ConnectionError> {
         let mut connection = self.connect_with(settings).await?;
+        let baseline = timeout(self.timeout, Baseline::record(&mut connection, settings)).await;
+        let baseline = baseline.map_err(|_| ConnectionError::TimedOut)??;
         for _ in 0..LOCK_NAME_ATTEMPTS {
             let name = format!("{lock_prefix}{}", rand::random_range(0..LOCKS));
             let lock = format!("select get_lock('{name}', 0)");
-            let locked = timeout(self.timeout, connection.query_first::<Option<i64>, _>(lock)).await;
+            let locked = timeout(self.timeout, connection.query_first::<Option<i64>, _>(&lock)).await;
             if locked.map_err(|_| ConnectionError::TimedOut)??.flatten() == Some(1) {
-                return Ok(connection);
+                return Ok((connection, baseline, lock));
             }
         }
         Err(ConnectionError::TooMany)
