@@ -86,8 +86,7 @@ pub trait Reservation: Send + Sync + 'static {
     /// # Errors
     ///
     /// The method is retried until it succeeds, because the transaction is committed. It must not commit, even in a stored procedure.
-    /// If it does, the branch is set aside for an operator, and no process repeats the method. The exception is a commit that follows a
-    /// rollback or a deadlock in the same call or batch: it leaves no trace, so a retry may repeat it.
+    /// If it does, the branch is set aside for an operator, and no process repeats the method.
     fn confirm(
         &self,
         sql: &mut Sql,
@@ -117,8 +116,7 @@ pub trait Reservation: Send + Sync + 'static {
     /// - The confirms of a batch share a session: each starts in the participant's database and role, but sees the variables, temporary
     ///   tables and prepared statements of the earlier ones.
     /// - A faulty `confirm` affects its whole batch. If it hangs, the batch waits. If it commits, or succeeds after a rollback or a
-    ///   deadlock, all branches of the batch are set aside, with the exception that [`confirm`](Self::confirm) names, and the process stops
-    ///   batching.
+    ///   deadlock, all branches of the batch are set aside, and the process stops batching.
     fn confirm_linger(&self) -> Option<Duration> {
         None
     }

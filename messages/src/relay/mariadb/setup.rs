@@ -2,6 +2,7 @@
 
 use unanimo_core::error_chain;
 use unanimo_sql::BoxError;
+use unanimo_sql::check::{MARIADB_SETTINGS, MARIADB_TABLES, refuse};
 
 use super::connection::MariaDbOutbox;
 use crate::outbox::tables::Table;
@@ -15,10 +16,9 @@ const DENIED: u16 = 1142;
 const FIND_CO_WRITERS: &str = "show global variables where variable_name = 'wsrep_on' and value = 'ON' \
      or variable_name = 'group_replication_single_primary_mode' and value = 'OFF'";
 
-/// Reads whether the server is read-only; whether the binary log prevents deletions; and whether a power failure could undo commits.
-const CHECK: &str = "select concat(@@read_only) not in ('0', 'OFF'), \
-                     @@log_bin and @@binlog_format = 'STATEMENT', \
-                     @@innodb_flush_log_at_trx_commit not in (1, 3) or @@log_bin and @@sync_binlog <> 1";
+/// Reads whether the server is read-only, and whether the binary log prevents deletions.
+const CHECK: &str =
+    "select concat(@@read_only) not in ('0', 'OFF'), @@log_bin and @@binlog_format = 'STATEMENT'";
 
 /// Variants of the relay's statements that change no row, to test whether it has the privileges for them.
 const PRIVILEGE_PROBES: [(&str, &str); 4] = [
@@ -62,9 +62,10 @@ pub(super) async fn create_table(outbox: &mut MariaDbOutbox, table: &Table) -> R
     Ok(())
 }
 
-/// Returns an error if, on this server, the relay could miss messages, or would send them repeatedly because it cannot delete them.
+/// Returns an error if, on this server, the relay could miss messages, could send those of a commit that a crash undoes, or would send them
+/// repeatedly because it cannot delete them.
 pub(super) async fn check_server(outbox: &mut MariaDbOutbox) -> Result<(), BoxError> {
-    let (is_read_only, logs_statements, loses_commits): (bool, bool, bool) = outbox.value(CHECK).await?;
+    let (is_read_only, logs_statements): (bool, bool) = outbox.value(CHECK).await?;
     let co_writers: Vec<mysql_async::Row> = outbox.rows(FIND_CO_WRITERS).await?;
     let problems = [
         (
@@ -89,12 +90,9 @@ pub(super) async fn check_server(outbox: &mut MariaDbOutbox) -> Result<(), BoxEr
     if let Some((_, problem)) = problems.into_iter().find(|(exists, _)| *exists) {
         return Err(problem.into());
     }
-    if loses_commits {
-        tracing::warn!(
-            "a power failure of the database server may undo transactions whose messages were sent: set \
-             innodb_flush_log_at_trx_commit and sync_binlog to 1"
-        );
-    }
+    let mut unsafe_rows: Vec<(String, String)> = outbox.rows(MARIADB_SETTINGS).await?;
+    unsafe_rows.extend(outbox.rows::<(String, String)>(MARIADB_TABLES).await?);
+    refuse(unsafe_rows)?;
     for (table, probe) in PRIVILEGE_PROBES {
         check_privileges(outbox, table, probe).await?;
     }

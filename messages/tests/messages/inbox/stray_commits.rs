@@ -67,8 +67,8 @@ async fn a_message_needs_an_operator_only_if_its_mark_is_committed_and_effects_a
     consume(&world, "commits_part", 10, &["commit", EFFECT]).await;
     assert_eq!(world.integers(STATE).await, [2, 1]);
 
-    let fail_once = "create table stores (number serial) engine = MyISAM; \
-         create trigger fail_once before insert on unanimo_dead_letters for each row begin insert into stores values (); \
+    let fail_once = "create database counters; create table counters.stores (number serial) engine = MyISAM; \
+         create trigger fail_once before insert on unanimo_dead_letters for each row begin insert into counters.stores values (); \
          if last_insert_id() = 1 then signal sqlstate '45000'; end if; end";
     world.run(fail_once).await;
     consume(&world, "not_stored", 10, &["commit", EFFECT]).await;

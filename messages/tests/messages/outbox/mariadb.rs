@@ -176,7 +176,11 @@ async fn a_relay_that_cannot_delete_sends_nothing() {
     log::start();
     let server = start(
         "undeletable",
-        &[("log-bin", "changes"), ("binlog-format", "mixed")],
+        &[
+            ("log-bin", "changes"),
+            ("binlog-format", "mixed"),
+            ("sync-binlog", "1"),
+        ],
     )
     .await;
     let world = TestOutbox::in_database("undeletable", server.url("")).await;
@@ -191,6 +195,12 @@ async fn a_relay_that_cannot_delete_sends_nothing() {
             "root@",
             "Run `set global binlog_format = mixed`",
             "set global binlog_format = mixed",
+        ),
+        (
+            "set global sync_binlog = 0",
+            "root@",
+            "Run `set global sync_binlog = 1`",
+            "set global sync_binlog = 1",
         ),
         (
             "set global read_only = 1",

@@ -12,6 +12,8 @@ use unanimo_core::BUSY;
 use unanimo_participant::database::{DecisionQueue, EarlierRuns, HoldExpiry, queue_deadline};
 use unanimo_participant::{Preparation, ResourceError, TransactionId};
 
+use unanimo_sql::loan::mariadb::READ_ONLY_SESSION;
+
 use super::branches::{Branches, Call};
 use super::kill::end_connections;
 use crate::connections::connection::{ConnectionError, Target};
@@ -95,6 +97,13 @@ impl Database {
         );
         // Read committed takes no gap locks, which would block other reservations.
         let finishing = format!("{holds}; set session transaction isolation level read committed");
+        // After a stray end of its transaction a method can write nothing more. In an XA branch the server refuses such an end.
+        let access = match promises {
+            Promises::Reserved => READ_ONLY_SESSION,
+            Promises::Prepared => "do 0",
+        };
+        let [operations, holds, finishing] =
+            [operations, holds, finishing].map(|settings| format!("{settings}; {access}"));
         let pool = |settings, size: usize| {
             let (target, names) = (Arc::clone(&target), names.clone());
             Pool::new(

@@ -7,6 +7,7 @@ use mysql_async::prelude::Queryable as _;
 use mysql_async::{Conn, Row};
 use tokio::time::timeout;
 use unanimo_sql::WrongSetting;
+use unanimo_sql::check::{MARIADB_SETTINGS, MARIADB_TABLES, refuse};
 
 use super::error::ServerError;
 use super::tables::{account, create_tables};
@@ -47,13 +48,15 @@ pub(crate) async fn check(
     let version = version.unwrap_or_default();
     let flavor = Flavor::of_version(&version);
     let query = format!(
-        "select @@innodb_flush_log_at_trx_commit, @@log_bin, @@sync_binlog, @@binlog_format, {IS_READ_ONLY}, @@max_connections, \
-         @@innodb_autoinc_lock_mode"
+        "select @@log_bin and @@binlog_format = 'STATEMENT', {IS_READ_ONLY}, @@max_connections, @@innodb_autoinc_lock_mode"
     );
-    let settings: Option<(u32, bool, u32, String, bool, usize, u32)> = connection.query_first(query).await?;
-    let (flush, has_binlog, sync_binlog, format, is_read_only, max_connections, autoinc_lock_mode) =
-        settings.unwrap_or_default();
-    let mut wrong = Vec::new();
+    let (logs_statements, is_read_only, max_connections, autoinc_lock_mode): (bool, bool, usize, u32) =
+        connection.query_first(query).await?.unwrap_or_default();
+    let mut unsafe_rows: Vec<(String, String)> = connection.query(MARIADB_SETTINGS).await?;
+    unsafe_rows.extend(connection.query::<(String, String), _>(MARIADB_TABLES).await?);
+    let mut wrong = refuse(unsafe_rows)
+        .err()
+        .map_or_else(Vec::new, |refused| refused.0);
     let mut add = |name, value: String, remedy: &str| {
         let remedy = remedy.to_owned();
         wrong.push(WrongSetting { name, value, remedy });
@@ -69,21 +72,10 @@ pub(crate) async fn check(
             "use MariaDB 10.6 or later, or MySQL 8.4 or later",
         );
     }
-    // The value 3 syncs even more often than 1.
-    if ![1, 3].contains(&flush) {
-        let remedy = "a power failure loses promises and commits. Run `set global innodb_flush_log_at_trx_commit = 1`, and set it in \
-                      the server's configuration";
-        add("innodb_flush_log_at_trx_commit", flush.to_string(), remedy);
-    }
-    if has_binlog && sync_binlog != 1 {
-        let remedy = "after a power failure the server rolls back transactions that are missing from the binary log. Run `set global \
-                      sync_binlog = 1`, and set it in the server's configuration";
-        add("sync_binlog", sync_binlog.to_string(), remedy);
-    }
-    if has_binlog && format == "STATEMENT" {
+    if logs_statements {
         let remedy = "InnoDB refuses changes at the isolation level read committed. Run `set global binlog_format = mixed`, and set it \
                       in the server's configuration";
-        add("binlog_format", format, remedy);
+        add("binlog_format", "STATEMENT".to_owned(), remedy);
     }
     if is_read_only {
         let remedy = "the server refuses changes, and is probably a replica. Connect to the primary";
@@ -108,7 +100,6 @@ pub(crate) async fn check(
     create_tables(connection, shares_journal).await?;
     warn_of_replication(connection, flavor).await?;
     warn_of_connection_limits(connection, connections).await?;
-    warn_of_other_engines(connection).await?;
     Ok(flavor)
 }
 
@@ -198,19 +189,6 @@ pub(crate) async fn warn_of_connection_limits(
                  are delayed. Raise {setting}, or lower MariaDbOptions::connections"
             );
         }
-    }
-    Ok(())
-}
-
-async fn warn_of_other_engines(connection: &mut Conn) -> Result<(), ServerError> {
-    let query = "select table_name from information_schema.tables where table_schema = database() \
-                 and table_type in ('BASE TABLE', 'SYSTEM VERSIONED') and engine <> 'InnoDB'";
-    let tables: Vec<String> = connection.query(query).await?;
-    if !tables.is_empty() {
-        tracing::warn!(
-            ?tables,
-            "non-transactional tables: changes to them are not rolled back. Run `alter table … engine = InnoDB`"
-        );
     }
     Ok(())
 }

@@ -3,11 +3,12 @@
 use std::error::Error;
 
 use mysql_async::{DriverError, IoError, ServerError};
-use unanimo_core::{BUSY, causes, error_chain};
+use unanimo_core::{BUSY, causes};
 use unanimo_participant::database::log_sql_fault;
 use unanimo_participant::shared_journal::UNREGISTERED;
 use unanimo_participant::{ResourceError, TransactionId};
 pub(crate) use unanimo_sql::BoxError;
+use unanimo_sql::redact::{mariadb_message, redacted_chain};
 
 /// `XAER_NOTA`.
 const UNKNOWN_BRANCH: u16 = 1397;
@@ -64,7 +65,7 @@ impl Failure {
             Some((ErrorClass::Unavailable, _)) => Self::Unavailable(error),
             Some((ErrorClass::Busy, cause)) => Self::Busy(text(cause)),
             Some((ErrorClass::Refused, cause)) => Self::Refused(text(cause)),
-            None => Self::Refused(error_chain(&*error)),
+            None => Self::Refused(redacted_chain(&*error)),
         }
     }
 
@@ -169,14 +170,15 @@ pub(crate) fn log_if_fault(transaction: TransactionId, error: &(dyn Error + 'sta
     if let Some(ServerError { code, message, state }) = causes(error).find_map(|one| one.downcast_ref())
         && (state.starts_with("42") || EXHAUSTED.contains(code))
     {
-        log_sql_fault(transaction, message, &code.to_string());
+        log_sql_fault(transaction, &mariadb_message(state, message), &code.to_string());
     }
 }
 
+/// The message of an error with its code, and without the data of rows.
 fn text(error: &(dyn Error + 'static)) -> String {
     match causes(error).find_map(|one| one.downcast_ref()) {
-        Some(ServerError { code, message, .. }) => format!("{message} ({code})"),
-        None => error_chain(error),
+        Some(ServerError { code, message, state }) => format!("{} ({code})", mariadb_message(state, message)),
+        None => redacted_chain(error),
     }
 }
 

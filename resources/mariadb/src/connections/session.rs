@@ -1,7 +1,8 @@
 //! An open SQL transaction that is lent to a service's methods.
 //!
-//! Outside of XA the server cannot keep a method from ending the transaction, so a guard detects that. Whatever a method changes in the
-//! session reaches neither the library's statements nor the next transaction: see [`Baseline`](unanimo_sql::mariadb::baseline::Baseline).
+//! Outside of XA the server cannot keep a method from ending the transaction, so a guard detects that, and the read-only session
+//! refuses later writes. Whatever a method changes in the session reaches neither the library's statements nor the next transaction:
+//! see [`Baseline`](unanimo_sql::mariadb::baseline::Baseline).
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -18,12 +19,10 @@ use super::pool::Lease;
 use super::sql::Sql;
 use crate::flavor::Flavor;
 
-/// Begins an SQL transaction.
-pub(crate) const BEGIN: &str = "start transaction; savepoint unanimo_guard";
-/// Sets the *guard*: a savepoint that detects an operation that ends its SQL transaction. The savepoint disappears with the transaction, so
-/// releasing it then fails.
-pub(crate) const SET_GUARD: &str = "savepoint unanimo_guard";
-pub(crate) const RELEASE_GUARD: &str = "release savepoint unanimo_guard";
+pub(crate) use unanimo_sql::loan::mariadb::{RELEASE_GUARD, SET_GUARD};
+
+/// Begins an SQL transaction with its guard. Only such a transaction may write in the read-only sessions of reservations.
+pub(crate) const BEGIN: &str = "start transaction read write; savepoint unanimo_guard";
 /// Rolls back an SQL transaction in which a service's method has run. Also unlocks tables, because the locks of `LOCK TABLES` survive a
 /// plain rollback, and would stay on the idle connection.
 pub(crate) const ROLLBACK: &str = "rollback; unlock tables";

@@ -6,7 +6,7 @@ use unanimo_core::{Generation, RequestHash};
 use unanimo_participant::TransactionId;
 
 use super::LivenessLock;
-use crate::connections::session::ROLLBACK;
+use crate::connections::session::{BEGIN, ROLLBACK};
 use crate::flavor::Flavor;
 use crate::names::{Names, lock_numbers};
 use crate::table::{EMPTY, IS_READ_ONLY, bytes_literal, delete_by_key};
@@ -148,7 +148,7 @@ pub(super) fn leave(names: &Names, session: &str) -> String {
 pub(crate) fn confirm(names: &Names, generation: Generation, identity: Option<ClusterIdentity>) -> String {
     let identity = identity.map_or("null".to_owned(), |identity| format!("'{identity}'"));
     format!(
-        "update unanimo_participants set is_confirmed = true, cluster_identity = {identity} where {} and generation = {}; commit",
+        "{BEGIN}; update unanimo_participants set is_confirmed = true, cluster_identity = {identity} where {} and generation = {}; commit",
         of_participant(names),
         generation.0
     )
@@ -223,10 +223,10 @@ pub(crate) fn sync(names: &Names, liveness: &LivenessLock) -> String {
     let allocate = replace(format!("'{}'", names.owner()));
     if names.flavor == Flavor::MySql {
         let lock = replace(format!("(select {participant})"));
-        return format!("{lock}; {allocate}; commit; select last_insert_id()");
+        return format!("{BEGIN}; {lock}; {allocate}; commit; select last_insert_id()");
     }
     format!(
-        "if exists (select {participant}) then \
+        "{BEGIN}; if exists (select {participant}) then \
          if @@innodb_autoinc_lock_mode > 0 then {allocate}; end if; {allocate}; commit; select last_insert_id(); \
          else commit; end if"
     )
@@ -299,7 +299,7 @@ pub(crate) fn select_overdue_promises(names: &Names, seconds: u32) -> String {
 pub(crate) fn settle(names: &Names, transaction: TransactionId, request: RequestHash) -> String {
     let (participant, request) = (names.owner(), bytes_literal(request.as_bytes()));
     format!(
-        "insert into unanimo_promises (transaction, participant, is_committed, request) \
+        "{BEGIN}; insert into unanimo_promises (transaction, participant, is_committed, request) \
          values ('{transaction}', '{participant}', true, {request}) \
          on duplicate key update waiting_since = null, record = null, operation = null, is_committed = true; commit"
     )
@@ -308,7 +308,7 @@ pub(crate) fn settle(names: &Names, transaction: TransactionId, request: Request
 /// Raises the watermark.
 pub(crate) fn close(names: &Names, below: TransactionId) -> String {
     format!(
-        "update unanimo_participants set closed_below = '{below}' \
+        "{BEGIN}; update unanimo_participants set closed_below = '{below}' \
          where {} and (closed_below is null or closed_below < '{below}'); commit",
         of_participant(names)
     )

@@ -121,7 +121,7 @@ impl<R: Reservation> Reservations<R> {
             report_all(batch, BatchOutcome::Committed);
             return Ok(());
         };
-        // The intents do not suffice: the service may have rolled them back, and then committed.
+        // The intents do not suffice: the service may have rolled them back.
         if let Failure::Ended = failure {
             report_all(batch, BatchOutcome::Ended);
         }

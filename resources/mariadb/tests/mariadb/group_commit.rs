@@ -318,12 +318,12 @@ async fn a_confirm_that_commits_sets_its_batch_aside_and_ends_batching() {
     }
 }
 
-/// The rollback removes the intents.
+/// The rollback removes the intents, so nothing would show that the second confirm has taken effect.
 #[tokio::test]
-async fn a_commit_after_a_rollback_sets_its_batch_aside() {
+async fn no_confirm_writes_after_a_rollback_in_its_batch() {
     for shop in BatchingShop::start_both("batch_rolled_back", &[&["rollback"], &[SELL], &["commit"]]).await {
-        assert_eq!(shop.commit_together(0..3).await, [SetAside; 3]);
-        assert_eq!(shop.sold().await, (1, 0));
+        assert_eq!(shop.commit_together(0..3).await, [SetAside, Committed, SetAside]);
+        assert_eq!(shop.sold().await, (0, 1));
     }
 }
 

@@ -1,11 +1,14 @@
-//! SQL errors that reach the service's log.
+//! SQL errors that reach the service's log or an initiator.
 
 use std::time::Instant;
 
+use unanimo_mariadb::MariaDbOptions;
 use unanimo_participant::ResourceManager;
+use unanimo_sql::Dialect;
 
 use crate::log;
-use crate::support::{Script, TIMEOUT, World, no, take_lamp};
+use crate::mistakes::{self, SECRET};
+use crate::support::{Script, TIMEOUT, World, no, take_lamp, transaction, yes};
 
 #[tokio::test]
 async fn faulty_sql_is_logged_but_a_routine_refusal_is_not() {
@@ -48,4 +51,35 @@ async fn a_fault_in_the_librarys_own_statement_is_logged() {
     assert_logged(&world, &world.reserving().await, "no room for a reservation").await;
     let world = World::new("logged_own_faults_xa").await;
     assert_logged(&world, &world.xa().await, "no room for a mark").await;
+}
+
+#[tokio::test]
+async fn an_error_quotes_no_data_of_a_row() {
+    let world = World::new("quoted_rows").await;
+    world.run(&mistakes::set_up(Dialect::MariaDb, &world.name)).await;
+    let other = MariaDbOptions {
+        participant: "quoted_xa".parse().unwrap(),
+        ..world.options()
+    };
+    let (reserving, xa) = (world.reserving().await, world.xa_with(other).await);
+    for (number, (statement, name)) in (1..).zip(mistakes::refused_rows(Dialect::MariaDb)) {
+        let (script, confirm) = (Script::new(&[statement]), vec![statement.to_owned()]);
+        let redo = yes(
+            &reserving,
+            number,
+            Script {
+                confirm,
+                ..Script::default()
+            }
+            .bytes(),
+        )
+        .await;
+        for error in [
+            no(&reserving, 9, script.bytes()).await,
+            no(&xa, 9, script.bytes()).await,
+            unanimo_core::error_chain(&reserving.commit(transaction(number), redo).await.unwrap_err()),
+        ] {
+            assert!(error.contains(name) && !error.contains(SECRET), "{error}");
+        }
+    }
 }

@@ -23,6 +23,9 @@ mod lockout;
 #[path = "../../../../messages/tests/brokers/log.rs"]
 mod log;
 mod logged_faults;
+#[allow(dead_code, reason = "every user of the SQL layer shares this module")]
+#[path = "../../../sql/tests/sql/mistakes.rs"]
+mod mistakes;
 mod processes;
 #[path = "../../../postgres/tests/postgres/promise_rules.rs"]
 mod promise_rules;

@@ -194,9 +194,9 @@ async fn a_repeated_reservation_does_not_hide_that_its_transaction_is_closed() {
 #[tokio::test]
 async fn confirm_does_not_run_again_after_another_process_has_committed() {
     let world = World::new("confirmed_once").await;
-    world.run("create table calls (a int) engine = MyISAM").await;
     let first = ReservingProcess::start(&world, "127.0.0.1:1").await;
     let second = ReservingProcess::start(&world, "127.0.0.1:2").await;
+    world.run("create table calls (a int) engine = MyISAM").await;
     let counting = Script {
         confirm: vec!["insert into calls values ()".to_owned()],
         ..Script::default()

@@ -408,15 +408,15 @@ async fn a_writable_replica_starts_with_a_warning() {
 }
 
 #[tokio::test]
-async fn tables_of_other_engines_cause_a_warning() {
+async fn tables_that_keep_aborted_rows_are_refused() {
     let world = World::new("other_engines").await;
     world.run("create table plain (a int) engine = MyISAM").await;
     world
         .run("create table versioned (a int) engine = MyISAM /*M! with system versioning */")
         .await;
-    let warnings = start_warnings(world.options()).await;
+    let error = expect_connect_error(world.options()).await.to_string();
     for (table, is_listed) in [("plain", true), ("versioned", true), ("stock", false)] {
-        assert_eq!(warnings.contains(table), is_listed, "{table}: {warnings}");
+        assert_eq!(error.contains(table), is_listed, "{table}: {error}");
     }
 }
 

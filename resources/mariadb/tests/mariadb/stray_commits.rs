@@ -2,8 +2,10 @@
 
 use unanimo_mariadb::{Reservations, Vote};
 use unanimo_participant::{Bytes, ResourceError, ResourceManager as _, Settlement};
+use unanimo_sql::Dialect;
 
 use crate::log;
+use crate::mistakes::{self, EFFECT, MOVES};
 use crate::reserving_processes::ReservingProcess;
 use crate::suite::holds::{HOUR, id};
 use crate::support::{EXPECT_ONE_ROW, Script, Scripts, World, no, transaction, yes};
@@ -77,11 +79,9 @@ fn define(body: &str) -> String {
 #[tokio::test]
 async fn a_decision_that_commits_by_itself_is_not_repeated() {
     let bodies = [
-        format!("start transaction; {SELL}; commit"),
+        format!("{SELL}; start transaction; {SELL}; commit"),
         format!("{SELL}; commit; {FAIL}"),
-        format!(
-            "{SELL}; truncate stock; insert into stock values ('lamp', 20); commit; kill connection_id()"
-        ),
+        format!("{SELL}; commit; kill connection_id()"),
     ];
     for (number, body) in bodies.iter().enumerate() {
         for has_folder in [true, false] {
@@ -184,12 +184,7 @@ async fn a_reserve_that_commits_and_then_refuses_reports_no_clean_abort_and_invi
             false => ReservingProcess::start(&world, "127.0.0.1:1").await.manager,
         };
         for (number, last) in (1..).zip([FAIL, timeout, EXPECT_ONE_ROW]) {
-            let reason = no(
-                &manager,
-                number,
-                Script::new(&["begin", SELL, "commit", last]).bytes(),
-            )
-            .await;
+            let reason = no(&manager, number, Script::new(&[SELL, "commit", last]).bytes()).await;
             assert!(
                 reason.contains(NOT_CLEAN) && !reason.starts_with("busy:"),
                 "{reason}"
@@ -201,5 +196,52 @@ async fn a_reserve_that_commits_and_then_refuses_reports_no_clean_abort_and_invi
             );
         }
         assert_eq!(world.lamps().await.1, 3);
+    }
+}
+
+#[tokio::test]
+async fn nothing_is_written_after_a_stray_end_and_the_end_is_reported() {
+    for (number, ending) in mistakes::endings(Dialect::MariaDb).iter().enumerate() {
+        let world = World::new(&format!("stray_ending_{number}")).await;
+        world.run(&mistakes::set_up(Dialect::MariaDb, &world.name)).await;
+        let ends = Script {
+            ignores_errors: true,
+            ..Script::new(&[&[EFFECT], ending.statements].concat())
+        };
+        let assert_moves = async |calls: u8| {
+            assert_eq!(
+                world.rows::<u8>(MOVES).await,
+                [calls * u8::from(ending.commits)],
+                "{:?}",
+                ending.statements
+            );
+        };
+        let manager = world.reserving().await;
+        let reason = no(&manager, 1, ends.bytes()).await;
+        assert!(reason.contains(NOT_CLEAN), "{reason}");
+        assert_moves(1).await;
+
+        let vote = manager
+            .holds()
+            .await
+            .unwrap()
+            .hold(&id("cart"), ends.bytes(), HOUR)
+            .await
+            .unwrap();
+        assert!(
+            matches!(&vote, Vote::No { reason } if reason.contains(NOT_CLEAN)),
+            "{vote:?}"
+        );
+        assert_moves(2).await;
+
+        let in_confirm = Script {
+            confirm: ends.reserve,
+            ignores_errors: true,
+            ..Script::default()
+        };
+        let redo = yes(&manager, 2, in_confirm.bytes()).await;
+        let error = manager.commit(transaction(2), redo).await.unwrap_err();
+        assert!(error.to_string().starts_with("a promise is lost"), "{error}");
+        assert_moves(3).await;
     }
 }

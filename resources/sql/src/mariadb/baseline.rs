@@ -1,4 +1,4 @@
-//! The state from which every borrower of a pooled connection starts.
+//! The state from which every method of a participant starts.
 //!
 //! A service's code can change its session in many ways: variables, temporary tables, named locks, the current database, the role, and
 //! prepared statements, which keep the database in which they were prepared. The driver cannot ask the server to report such changes. So a
@@ -11,6 +11,7 @@ use mysql_async::prelude::Queryable as _;
 use mysql_async::{Conn, Error};
 
 use super::target::DEFAULTS;
+use crate::loan::mariadb::READ_IDENTITY;
 
 /// The statements that restore a session as it was after its login.
 pub struct Baseline {
@@ -22,15 +23,9 @@ impl Baseline {
     /// Records the state of a new session, in which `settings` have run. Resets the session to learn what a reset loses, so the session
     /// must hold no lock yet.
     pub async fn record(connection: &mut Conn, settings: &str) -> Result<Self, Error> {
-        // MariaDB returns a role's bare name; MySQL a list of quoted names, or `NONE`.
-        let query = "select concat('`', replace(database(), '`', '``'), '`'), \
-                     /*M! concat('`', replace(current_role(), '`', '``'), '`') */ /*!80000 current_role() */";
-        let (database, role): (String, Option<String>) =
-            connection.query_first(query).await?.unwrap_or_default();
-        let scope = format!(
-            "{DEFAULTS}; set role {}; use {database}",
-            role.as_deref().unwrap_or("none")
-        );
+        let (role, database): (String, String) =
+            connection.query_first(READ_IDENTITY).await?.unwrap_or_default();
+        let scope = format!("{DEFAULTS}; {role}; {database}");
         let mut session = format!("{scope}; {settings}");
 
         // The server sets some variables only at the login: those of `init_connect`, and the limits of the account.

@@ -116,7 +116,7 @@ impl CheckedConnection {
     }
 
     /// Whether a transaction is open, according to the last reply. None after an error.
-    pub(crate) fn status_has_transaction(&self) -> Option<bool> {
+    fn status_has_transaction(&self) -> Option<bool> {
         let status = self.connection.last_ok_packet()?.status_flags();
         Some(status.contains(StatusFlags::SERVER_STATUS_IN_TRANS))
     }
