@@ -46,7 +46,7 @@ impl Publisher for ServerKillingBroker {
 #[tokio::test]
 async fn statements_commit_on_a_server_without_autocommit() {
     let server = start("autocommit", &[("autocommit", "0")]).await;
-    let world = TestOutbox::in_database("manual", server.url("")).await;
+    let world = TestOutbox::in_database("by_hand", server.url("")).await;
     let broker = RefusingBroker::default();
     let _relay = world.relay(&broker).await;
     let consumers = MariaDbConnector::new(&world.url, None, None).unwrap();

@@ -334,7 +334,7 @@ async fn a_relay_reconnects_to_its_database(world: TestOutbox) {
             sql.run(&end).await;
         }
         false => {
-            let holder = "select is_used_lock(concat('unanimo_outbox/', md5(database())))";
+            let holder = "select is_used_lock(concat('unanimo_outbox/', /*M! md5(database()) */ /*!80000 left(sha2(database(), 256), 32) */))";
             let holder = sql.number(holder).await;
             sql.run(&format!("kill {holder}")).await;
         }

@@ -43,7 +43,7 @@ async fn a_relay_leaves_a_mariadb_that_becomes_read_only() {
 
     let mut sql = world.connect().await;
     let relay = sql
-        .number("select is_used_lock(concat('unanimo_outbox/', md5(database())))")
+        .number("select is_used_lock(concat('unanimo_outbox/', /*M! md5(database()) */ /*!80000 left(sha2(database(), 256), 32) */))")
         .await;
     sql.run("set global read_only = 1").await;
     let sessions = format!("select count(*) from information_schema.processlist where id = {relay}");
