@@ -11,7 +11,6 @@ use tokio::time::{Instant, timeout, timeout_at};
 use unanimo_core::BUSY;
 use unanimo_participant::database::{DecisionQueue, EarlierRuns, HoldExpiry, queue_deadline};
 use unanimo_participant::{Preparation, ResourceError, TransactionId};
-
 use unanimo_sql::loan::mariadb::READ_ONLY_SESSION;
 
 use super::branches::{Branches, Call};
@@ -97,7 +96,7 @@ impl Database {
         );
         // Read committed takes no gap locks, which would block other reservations.
         let finishing = format!("{holds}; set session transaction isolation level read committed");
-        // After a stray end of its transaction a method can write nothing more. In an XA branch the server refuses such an end.
+        // After a stray commit or rollback a method can write nothing more. In an XA branch the server refuses such an end.
         let access = match promises {
             Promises::Reserved => READ_ONLY_SESSION,
             Promises::Prepared => "do 0",

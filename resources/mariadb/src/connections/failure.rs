@@ -23,6 +23,8 @@ const NO_PARTICIPANT: u16 = 1048;
 pub(crate) const LOCK_TIMEOUT: u16 = 1205;
 /// The errors after which the server rolls back the whole transaction: a deadlock, a changed row, too many locks.
 pub(crate) const ROLLS_BACK: [u16; 3] = [1213, 1020, 1206];
+/// A write outside of the library's transaction, in a read-only session.
+pub(crate) const READ_ONLY: u16 = 1792;
 /// The table does not exist.
 pub(crate) const NO_TABLE: u16 = 1146;
 /// There is no such savepoint.

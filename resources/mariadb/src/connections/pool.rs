@@ -4,12 +4,13 @@
 use std::sync::Arc;
 
 use mysql_async::prelude::Queryable as _;
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, OwnedMutexGuard};
 use unanimo_sql::Dialer;
 use unanimo_sql::mariadb::baseline::Baseline;
 
 use super::checked::CheckedConnection;
 use super::connection::{ConnectionError, Target};
+use super::deadline::with_timeout;
 use crate::flavor::Flavor;
 use crate::names::Names;
 
@@ -72,14 +73,19 @@ impl PooledConnection {
         Arc::get_mut(&mut self.connection).is_some_and(|connection| connection.get_mut().is_reusable())
     }
 
-    /// Restores the session's baseline. Returns false if another connection has taken this one's named lock meanwhile.
-    pub(crate) async fn reset(&self) -> Result<bool, mysql_async::Error> {
-        let mut connection = self.connection.lock().await;
-        connection.usable()?.reset().await?;
-        let locked = connection
-            .run(&format!("{}; {}", self.baseline.session(), self.take_lock))
-            .await?;
-        Ok(locked.first().and_then(|row| row.get_opt(0)) == Some(Ok(true)))
+    /// Restores the session's baseline in the background. The connection may return to its pool at once: it stays locked until the reset
+    /// has ended. After a failed reset its next user finds it unusable, and takes another one.
+    pub(crate) fn start_reset(&self, mut connection: OwnedMutexGuard<CheckedConnection>) {
+        let (id, restore) = (
+            self.id,
+            format!("{}; {}", self.baseline.session(), self.take_lock),
+        );
+        tokio::spawn(async move {
+            let result = with_timeout(connection.reset(&restore)).await;
+            if !matches!(result, Ok(Ok(()))) {
+                tracing::debug!(connection = id, ?result, "session not reset");
+            }
+        });
     }
 
     pub(crate) async fn close(self) {

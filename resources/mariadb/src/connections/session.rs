@@ -13,7 +13,6 @@ use tokio::sync::{OwnedMutexGuard, OwnedSemaphorePermit};
 use unanimo_participant::TransactionId;
 
 use super::checked::CheckedConnection;
-use super::deadline::with_timeout;
 use super::failure::{BoxError, Failure, LOCK_TIMEOUT, ROLLS_BACK, log_if_fault};
 use super::pool::Lease;
 use super::sql::Sql;
@@ -42,6 +41,8 @@ impl Session {
         lease: Lease,
         start: &str,
     ) -> Result<(Self, Vec<R>), Failure> {
+        // Waits for the reset after the previous transaction.
+        drop(lease.connection.lock().await);
         let session = Self {
             lease,
             needs_scope: AtomicBool::new(false),
@@ -187,26 +188,17 @@ impl Session {
         self.lease.permit()
     }
 
-    /// Returns the connection to the pool, if it is reusable. The SQL transaction must have ended. A session that was lent is reset first,
-    /// in the background, because no caller has to wait for that.
-    pub(crate) fn end(self) {
-        let mut lease = self.lease;
-        if !lease.is_reusable() {
-            return;
-        }
-        if self.transaction.get().is_none() {
-            return lease.release();
-        }
-        tokio::spawn(async move {
-            match with_timeout(lease.reset()).await {
-                Ok(Ok(true)) => lease.release(),
-                result => tracing::debug!(
-                    connection = lease.id,
-                    ?result,
-                    "session not reset; closing its connection"
-                ),
+    /// Returns the connection to the pool, if it is reusable, and resets a session that was lent. The SQL transaction must have ended.
+    pub(crate) fn end(mut self) {
+        if self.lease.is_reusable()
+            && let Ok(connection) = self.connection()
+        {
+            match self.transaction.get() {
+                Some(_) => self.lease.start_reset(connection),
+                None => drop(connection),
             }
-        });
+            self.lease.release();
+        }
     }
 
     /// Closes the connection. A prepared branch stays at the server.

@@ -19,7 +19,7 @@ use super::confirm_queue::{BatchOutcome, ConfirmQueue, QueuedConfirm};
 use super::decision_statements::{BatchStatements, Columns, LockedRow, batch_keys};
 use super::{Reservation, Reservations};
 use crate::connections::deadline::{TIMEOUT, with_timeout};
-use crate::connections::failure::Failure;
+use crate::connections::failure::{Failure, READ_ONLY};
 use crate::connections::session::{Session, with_literals};
 use crate::metrics::count_group_commit;
 use crate::names::Names;
@@ -121,6 +121,10 @@ impl<R: Reservation> Reservations<R> {
             report_all(batch, BatchOutcome::Committed);
             return Ok(());
         };
+        // A confirm has ended the transaction. The individual attempts find the intents if it has committed them.
+        if failure.has_code(READ_ONLY) {
+            self.decisions.group_commit.disable(&database.names().participant);
+        }
         // The intents do not suffice: the service may have rolled them back.
         if let Failure::Ended = failure {
             report_all(batch, BatchOutcome::Ended);

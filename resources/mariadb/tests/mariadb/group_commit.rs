@@ -355,13 +355,11 @@ async fn a_cancelled_statement_does_not_hide_the_error_of_a_later_confirm() {
     let shop = BatchingShop::start(
         World::on_mariadb("batch_lag").await,
         false,
-        &[&[&cancel], &[NOTIFY, FAIL], &[SELL], &[SELL]],
+        &[&[NOTIFY, &cancel], &[FAIL]],
     )
     .await;
-    // Lets a first batch prepare the statements, because preparing them later would already reveal the lag.
-    shop.commit_together([2, 3]).await;
     let _clock = freeze_clock();
-    // The clock resumes once the batch has reached its last confirm, because killing its connection needs timers.
+    // The clock resumes once the batch has begun, because killing its connection needs timers.
     let resuming = async {
         advance(3 * LINGER).await;
         REACHED.notified().await;

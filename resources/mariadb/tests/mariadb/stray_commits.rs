@@ -79,7 +79,7 @@ fn define(body: &str) -> String {
 #[tokio::test]
 async fn a_decision_that_commits_by_itself_is_not_repeated() {
     let bodies = [
-        format!("{SELL}; start transaction; {SELL}; commit"),
+        format!("{SELL}; start transaction; commit"),
         format!("{SELL}; commit; {FAIL}"),
         format!("{SELL}; commit; kill connection_id()"),
     ];

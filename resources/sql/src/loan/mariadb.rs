@@ -25,7 +25,8 @@ pub const BEGIN: &str = "start transaction read write";
 
 /// Reads the statements that select the session's present role and database. MySQL reports its roles quoted, MariaDB does not.
 pub const READ_IDENTITY: &str = "select concat('set role ', \
-     /*M! coalesce(concat('`', replace(current_role(), '`', '``'), '`'), 'none') */ /*!80000 current_role() */), \
+     /*M! if(current_role() is null, 'none', concat('`', replace(current_role(), '`', '``'), '`')) */ \
+     /*!80000 current_role() */), \
      concat('use `', replace(database(), '`', '``'), '`')";
 
 /// The session that each borrower finds.

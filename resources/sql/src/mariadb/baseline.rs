@@ -39,13 +39,16 @@ impl Baseline {
         let lost = at_login
             .iter()
             .filter(|(name, value)| after_reset.get(*name).is_some_and(|now| now != *value));
-        let lost: Vec<String> = lost
-            .map(|(name, value)| format!("{name} = {}", literal(value.as_deref())))
+        let sets: Vec<String> = lost
+            .map(|(name, value)| format!("set session {name} = {}", literal(value.as_deref())))
             .collect();
-        if !lost.is_empty() {
-            let set = format!("set session {}", lost.join(", "));
-            connection.query_drop(&set).await?;
-            session = format!("{session}; {set}");
+        for set in sets {
+            match connection.query_drop(&set).await {
+                Ok(()) => session = format!("{session}; {set}"),
+                // The variable only reports something, as `max_user_connections` does.
+                Err(Error::Server(_)) => {}
+                Err(error) => return Err(error),
+            }
         }
         Ok(Self { scope, session })
     }

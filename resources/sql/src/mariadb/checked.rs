@@ -64,6 +64,19 @@ impl CheckedConnection {
         self.confirm(was_open, reply).await
     }
 
+    /// Resets the session, and runs `restore`, whose only query returns whether it has succeeded. If anything fails, or this future is
+    /// dropped, the connection is unusable.
+    pub async fn reset(&mut self, restore: &str) -> Result<(), Error> {
+        self.usable()?;
+        self.replies = Replies::Lagging;
+        self.connection.reset().await?;
+        let rows = all_rows(&mut self.connection, restore).await?;
+        if rows.first().and_then(|row| row.get_opt(0)) == Some(Ok(true)) {
+            self.replies = Replies::InSync;
+        }
+        self.usable().map(drop)
+    }
+
     /// Returns the reply if it belongs to the library's statement. A reply that ends the open transaction needs no echo query, because a
     /// service must not end that transaction. So most commits and rollbacks take no further round trip, but `XA END` and `XA PREPARE` do.
     async fn confirm<T>(&mut self, was_open: Option<bool>, reply: Result<T, Error>) -> Result<T, Error> {
@@ -116,7 +129,7 @@ impl CheckedConnection {
     }
 
     /// Whether a transaction is open, according to the last reply. None after an error.
-    fn status_has_transaction(&self) -> Option<bool> {
+    pub(crate) fn status_has_transaction(&self) -> Option<bool> {
         let status = self.connection.last_ok_packet()?.status_flags();
         Some(status.contains(StatusFlags::SERVER_STATUS_IN_TRANS))
     }
