@@ -10,6 +10,10 @@ pub const LOCK: &str = "pg_advisory_xact_lock(8388019482736612)";
 
 const CREATE_TABLE: &str = "create table if not exists ";
 
+/// Serialises the processes that create tables in one database: on MySQL they would deadlock, even with `if not exists`.
+const MARIADB_LOCK: &str = "do get_lock(concat('unanimo_tables/', crc32(database())), 60)";
+const MARIADB_UNLOCK: &str = "do release_lock(concat('unanimo_tables/', crc32(database())))";
+
 /// A group of tables.
 pub struct Schema {
     statements: fn(Dialect) -> Vec<&'static str>,
@@ -73,7 +77,9 @@ impl Schema {
                     {
                         continue;
                     }
-                    sql.execute(statement, &[]).await?;
+                    sql.execute(MARIADB_LOCK, &[]).await?;
+                    let executed = sql.execute(statement, &[]).await;
+                    executed.and(sql.execute(MARIADB_UNLOCK, &[]).await)?;
                 }
                 sql.execute("commit and no chain no release", &[]).await?;
             }
