@@ -76,7 +76,7 @@ async fn messages_are_sent_after_the_outbox_was_truncated() {
     assert_eq!(broker.texts(4).await, ["a1", "a2", "a3", "a4"]);
 }
 
-/// A rollback to a savepoint simulates a sender that has drawn its position, and stalls before it inserts its row.
+/// A rollback simulates a sender that has locked its slot and drawn its position, and stalls before it inserts its row.
 #[tokio::test]
 async fn a_message_is_sent_whose_row_is_inserted_after_later_positions_were_read() {
     let server = start("interleaved", &[("innodb-autoinc-lock-mode", "2")]).await;
@@ -84,12 +84,13 @@ async fn a_message_is_sent_whose_row_is_inserted_after_later_positions_were_read
     let broker = RefusingBroker::default();
     let _relay = world.relay(&broker).await;
     let mut stalled = world.connect().await;
-    let lock = "begin; select 1 from unanimo_outbox_turns where slot = crc32('orders a') & 4095 for update; savepoint drawn";
-    stalled.run(lock).await;
+    stalled.run("begin").await;
     stalled.send("a1").await.unwrap();
     let save = "select position, id, aggregatetype, aggregateid, type, payload into @position, @id, @topic, @key, @kind, @payload \
-                from unanimo_outbox; rollback to drawn";
+                from unanimo_outbox; rollback";
     stalled.run(save).await;
+    let lock = "begin; select 1 from unanimo_outbox_turns where slot = crc32('orders a') & 4095 for update";
+    stalled.run(lock).await;
     // The relay probes the slots once a second, so it does so several times while these messages are sent.
     let (begun, mut sent) = (Instant::now(), 0);
     while begun.elapsed() < Duration::from_secs(3) {
