@@ -1,22 +1,15 @@
 //! The tables of a consumer.
 
-use unanimo_sql::{BoxError, Dialect, Schema, Sql};
-
-use crate::{dead_letters, inbox};
-
-static CONSUMER: Schema = Schema::new(|dialect| {
-    inbox::create(dialect)
-        .chain(dead_letters::create(dialect))
-        .collect()
-});
+use unanimo_sql::schema::CONSUMER;
+use unanimo_sql::{BoxError, Dialect, Sql};
 
 /// The tables of inboxes and dead letters, as SQL for a migration. Consumers look for them in the connection's `search_path`, or in its
 /// database.
 pub fn consumer_tables(dialect: Dialect) -> String {
-    CONSUMER.migration(dialect)
+    CONSUMER.script(dialect)
 }
 
-/// Creates the tables of inboxes and dead letters that are missing. Several processes may call this concurrently.
+/// Creates or migrates the tables of inboxes and dead letters. Several processes may call this concurrently.
 ///
 /// # Errors
 ///

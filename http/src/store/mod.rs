@@ -14,6 +14,7 @@ use thiserror::Error;
 use tokio::time::Instant;
 use unanimo_messages::{BoxError, Connection, Database, Dialect, Value};
 use unanimo_sql::loan::{Isolation, Lender, Loan};
+use unanimo_sql::schema::{HTTP, Schema};
 use unanimo_sql::with_default_timeout;
 
 use crate::cipher::CipherError;
@@ -61,12 +62,14 @@ pub(crate) enum Claim<C> {
     Held,
 }
 
+static TABLES: [&Schema; 1] = [&HTTP];
+
 impl<D: Database> Store<D> {
     pub(crate) fn new(database: D, options: &IdempotencyOptions) -> Self {
         let retention = i64::try_from(options.retention.as_secs());
         let server_timeout = options.time_limit.saturating_add(MARGIN).min(MAX_TIMEOUT);
         Self {
-            lender: Lender::new(database, options.connections, server_timeout),
+            lender: Lender::for_tables(database, options.connections, server_timeout, &TABLES),
             server_timeout,
             retention: retention.map_or(MAX_RETENTION, |seconds| seconds.min(MAX_RETENTION)),
         }

@@ -222,3 +222,14 @@ async fn without_its_table_a_service_asks_for_a_retry() {
         assert_eq!(shop.orders().await, [1, 1]);
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_handler_runs_while_the_table_of_responses_is_unsafe() {
+    for shop in Shop::both("unsafe_responses").await {
+        let remedy = shop.world.make_unsafe("unanimo_http_responses").await;
+        let process = shop.start(long_timeouts());
+        assert_eq!(send(&process, order(1, "once")).await.status, 503);
+        shop.world.run(&remedy).await;
+        assert_eq!(send(&process, order(1, "once")).await.status, 201);
+    }
+}

@@ -113,13 +113,13 @@ impl<D: Database> Work<D> {
     pub(super) fn new(inbox: Inbox, database: D, options: ConsumerOptions, handler: Handler) -> Self {
         let consumer = inbox.consumer();
         Self {
-            queue: Queue::new(consumer, database),
+            queue: Queue::new(&inbox, database),
             running: Semaphore::new(options.parallel),
             options,
             stop: CancellationToken::new(),
             database: Outage::new(
                 consumer,
-                "the consumer's database is unavailable, or has no tables for it (consumer_tables); messages wait",
+                "the consumer's database is unavailable, or has no usable tables for it (consumer_tables); messages wait",
             ),
             metrics: ConsumerMetrics::new(consumer),
             room_needed: Notify::new(),

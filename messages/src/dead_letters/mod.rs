@@ -20,7 +20,7 @@ pub(crate) use letter::{MessageResult, RUN_COMMAND, ordering_key};
 pub(crate) use letter::{command_ordering_key, excerpt, from_micros, message_ordering_key};
 pub(crate) use queue::{Claim, LEASE, Queue, Reason};
 use queue::{micros_after, remove};
-pub(crate) use tables::{NEVER, create};
+pub(crate) use tables::NEVER;
 
 /// The number of messages that `list` scans for each requested dead letter, before it falls back to a query of all keys.
 const WINDOW_PER_LETTER: i64 = 10;

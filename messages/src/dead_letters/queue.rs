@@ -9,7 +9,7 @@ use unanimo_sql::{
     with_default_timeout,
 };
 
-use super::connections::connections;
+use super::connections::checked_connections;
 use super::letter::{
     MessageColumns, MessageResult, dead_letter_ordering_key, excerpt, mark, read, to_micros,
 };
@@ -62,10 +62,10 @@ impl Reason<'_> {
 }
 
 impl<D: Database> Queue<D> {
-    pub(crate) fn new(consumer: &str, database: D) -> Self {
+    pub(crate) fn new(inbox: &Inbox, database: D) -> Self {
         Self {
-            consumer: consumer.to_owned(),
-            pool: connections(database),
+            consumer: inbox.consumer().to_owned(),
+            pool: checked_connections(database, inbox.tables),
             check_calls: AtomicU64::new(0),
             last_check: Mutex::default(),
         }

@@ -4,81 +4,10 @@
 //! first message, and its messages wait in `unanimo_dead_letters`, in order. Each change locks the key's row first, so that no message is
 //! added to a key that is being unblocked.
 
-use unanimo_sql::{Dialect, Statement};
+use unanimo_sql::Statement;
 
 /// The time of the next attempt for messages that wait for an operator.
 pub(crate) const NEVER: i64 = i64::MAX;
-
-const POSTGRES: [&str; 3] = [
-    "create table if not exists unanimo_blocked_keys (
-    consumer text collate \"C\" not null,
-    lane text collate \"C\" not null,
-    attempts bigint not null,
-    error text not null,
-    since bigint not null,
-    due bigint not null,
-    primary key (consumer, lane)
-)",
-    "create index if not exists unanimo_blocked_keys_due on unanimo_blocked_keys (consumer, due)",
-    "create table if not exists unanimo_dead_letters (
-    number bigint generated always as identity unique,
-    consumer text collate \"C\" not null,
-    lane text collate \"C\" not null,
-    mark text collate \"C\" not null,
-    id text not null,
-    source text not null,
-    topic text not null,
-    message_key text not null,
-    kind text not null,
-    made_at bigint not null,
-    trace_parent text,
-    transaction text,
-    payload bytea not null,
-    unreadable text,
-    primary key (consumer, lane, number),
-    unique (consumer, lane, mark)
-)",
-];
-
-const MARIADB: [&str; 2] = [
-    "create table if not exists unanimo_blocked_keys (
-    consumer varbinary(200) not null,
-    lane varbinary(200) not null,
-    attempts bigint not null,
-    error text character set utf8mb4 not null,
-    since bigint not null,
-    due bigint not null,
-    primary key (consumer, lane),
-    key due (consumer, due)
-) engine = InnoDB row_format = dynamic",
-    "create table if not exists unanimo_dead_letters (
-    number bigint not null auto_increment unique,
-    consumer varbinary(200) not null,
-    lane varbinary(200) not null,
-    mark varbinary(200) not null,
-    id mediumtext character set utf8mb4 not null,
-    source mediumtext character set utf8mb4 not null,
-    topic mediumtext character set utf8mb4 not null,
-    message_key mediumtext character set utf8mb4 not null,
-    kind mediumtext character set utf8mb4 not null,
-    made_at bigint not null,
-    trace_parent mediumtext character set utf8mb4,
-    transaction mediumtext character set utf8mb4,
-    payload longblob not null,
-    unreadable text character set utf8mb4,
-    primary key (consumer, lane, number),
-    unique (consumer, lane, mark)
-) engine = InnoDB row_format = dynamic",
-];
-
-/// The statements that create the tables.
-pub(crate) fn create(dialect: Dialect) -> impl Iterator<Item = &'static str> {
-    let statements: &[&str] = match dialect {
-        Dialect::Postgres => &POSTGRES,
-        Dialect::MariaDb => &MARIADB,
-    };
-    statements.iter().copied()
-}
 
 /// Makes a query fail on a read-only server, by adding a `for update` condition that is always true and locks no row. The error closes the
 /// connection, which after a switchover would otherwise keep reading the stale keys of the old primary.

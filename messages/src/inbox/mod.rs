@@ -15,6 +15,7 @@ use std::time::SystemTime;
 
 use metrics::counter;
 use unanimo_core::error_chain;
+use unanimo_sql::schema::{CONSUMER, Schema};
 use unanimo_sql::{BoxError, Connection, Database, Dialect, Sql, TIMEOUT, Value, limit_server_waits};
 
 use crate::message::Message;
@@ -54,7 +55,11 @@ pub(crate) const REPEATED: &str = "unanimo_consumer_repeated_total";
 pub struct Inbox {
     consumer: Arc<str>,
     window: i64,
+    /// The tables that a consumer with this inbox checks before its first message.
+    pub(crate) tables: &'static [&'static Schema],
 }
+
+static TABLES: [&Schema; 1] = [&CONSUMER];
 
 impl Inbox {
     /// The inbox of a consumer. All processes of the consumer use the same name, which must be unique among the consumers of this database.
@@ -62,6 +67,7 @@ impl Inbox {
         Self {
             consumer: bounded(consumer.to_owned()).into(),
             window: DEFAULT_WINDOW,
+            tables: &TABLES,
         }
     }
 
@@ -221,10 +227,4 @@ impl Inbox {
     pub(crate) fn consumer(&self) -> &str {
         &self.consumer
     }
-}
-
-/// The statements that create the tables of all inboxes.
-pub(crate) fn create(dialect: Dialect) -> impl Iterator<Item = &'static str> {
-    let marks = tables::all(dialect).iter().map(|table| &*table.create);
-    marks.chain([windows::create(dialect), offset_table::create(dialect)])
 }

@@ -14,22 +14,6 @@ use unanimo_sql::{
 
 use crate::offset::Offset;
 
-const POSTGRES: &str = "create table if not exists unanimo_inbox_offsets (
-    consumer text collate \"C\" not null,
-    log text collate \"C\" not null,
-    next_offset bigint not null,
-    from_offset bigint not null,
-    primary key (consumer, log, next_offset)
-)";
-
-const MARIADB: &str = "create table if not exists unanimo_inbox_offsets (
-    consumer varbinary(200) not null,
-    log varbinary(200) not null,
-    next_offset bigint not null,
-    from_offset bigint not null,
-    primary key (consumer, log, next_offset)
-) engine = InnoDB row_format = dynamic";
-
 const POSTGRES_ADD: &str = "insert into unanimo_inbox_offsets values ($1, $2, $3, $4) on conflict (consumer, log, next_offset) do nothing";
 
 const MARIADB_ADD: &str =
@@ -224,13 +208,6 @@ async fn write_checkpoint(
     sql.execute(write, &[consumer, log, Value::Integer(next)])
         .await
         .map(drop)
-}
-
-pub(super) fn create(dialect: Dialect) -> &'static str {
-    match dialect {
-        Dialect::Postgres => POSTGRES,
-        Dialect::MariaDb => MARIADB,
-    }
 }
 
 /// The first offset from the checkpoint on that no range covers. The ranges end after the checkpoint, and are in order.

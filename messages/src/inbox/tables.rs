@@ -15,7 +15,6 @@ pub(super) const TABLES: i64 = 40;
 /// The statements for the table of a day.
 pub(super) struct DayTable {
     pub(super) name: String,
-    pub(super) create: String,
     /// Inserts the mark. Changes one row if the message is new. On PostgreSQL its conflict target makes it fail without the primary key,
     /// which `pg_restore` adds after the rows: every message would count as new.
     pub(super) insert: String,
@@ -75,10 +74,8 @@ impl DayTable {
     fn new(dialect: Dialect, number: i64) -> Self {
         let name = format!("unanimo_inbox_{number:02}");
         let insert = format!("insert into {name} (consumer, message)");
-        let (text, engine, insert, count) = match dialect {
+        let (insert, count) = match dialect {
             Dialect::Postgres => (
-                "text collate \"C\"",
-                "",
                 format!(
                     "{insert} select $1, $2 where {FORCE_SYNCHRONOUS_COMMIT} is not null on conflict (consumer, message) do nothing"
                 ),
@@ -88,22 +85,11 @@ impl DayTable {
             ),
             // MariaDB reports two changed rows if the mark existed. `INSERT IGNORE` would hide errors.
             Dialect::MariaDb => (
-                "varbinary(200)",
-                " engine = InnoDB row_format = dynamic",
                 format!("{insert} values (?, ?) on duplicate key update deliveries = deliveries + 1"),
                 None,
             ),
         };
-        let create = format!(
-            "create table if not exists {name} (
-    consumer {text} not null,
-    message {text} not null,
-    deliveries int not null default 1,
-    primary key (consumer, message)
-){engine}"
-        );
         Self {
-            create,
             insert,
             count,
             find_any: format!("select 1 from {name} limit 1"),

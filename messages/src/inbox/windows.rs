@@ -2,21 +2,6 @@
 
 use unanimo_sql::{BoxError, Connection, Dialect, Statement, Value};
 
-/// The table has a row for each consumer and window length, because a consumer's processes may use different windows during an upgrade.
-const POSTGRES: &str = "create table if not exists unanimo_inbox_windows (
-    consumer text collate \"C\" not null,
-    days bigint not null,
-    last_day bigint not null,
-    primary key (consumer, days)
-)";
-
-const MARIADB: &str = "create table if not exists unanimo_inbox_windows (
-    consumer varbinary(200) not null,
-    days bigint not null,
-    last_day bigint not null,
-    primary key (consumer, days)
-) engine = InnoDB row_format = dynamic";
-
 const POSTGRES_KEEP: &str = "insert into unanimo_inbox_windows (consumer, days, last_day) values ($1, $2, $3) \
                              on conflict (consumer, days) do update set last_day = excluded.last_day";
 
@@ -27,13 +12,6 @@ const MARIADB_KEEP: &str = "insert into unanimo_inbox_windows (consumer, days, l
 /// The two extra days are for clocks that differ by a day, and for the current day, which is incomplete.
 static SELECT_MAX_WINDOW: Statement =
     Statement::new("select max(days) from unanimo_inbox_windows where last_day + days + 2 >= $1");
-
-pub(super) fn create(dialect: Dialect) -> &'static str {
-    match dialect {
-        Dialect::Postgres => POSTGRES,
-        Dialect::MariaDb => MARIADB,
-    }
-}
 
 /// Records that a consumer needs its marks for this many days from today on.
 pub(super) async fn keep(

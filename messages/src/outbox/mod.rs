@@ -1,14 +1,11 @@
 //! The outbox: a service writes messages in its SQL transaction, and a [relay](crate::Relay) sends them after the commit.
 
-pub(crate) mod tables;
-
 use thiserror::Error;
 use unanimo_sql::redact::redacted_chain;
-use unanimo_sql::{BoxError, Dialect, Schema, Sql, Value};
+use unanimo_sql::schema::OUTBOX;
+use unanimo_sql::{BoxError, Dialect, Sql, Value};
 use unanimo_trace::Span;
 use uuid::Uuid;
-
-use crate::outbox::tables::{MARIADB_HAS_SLOTS, MARIADB_SLOTS, tables};
 
 /// Maximum characters of a topic, a key, a kind and a trace parent.
 pub const MAX_CHARACTERS: usize = 255;
@@ -36,9 +33,6 @@ const MARIADB: &str = "insert into unanimo_outbox (id, aggregatetype, aggregatei
 /// that it has only read.
 const MARIADB_BRANCH: &str =
     "update unanimo_outbox_turns set turns = turns + 1 where slot = crc32(concat(?, ' ', ?)) & 4095";
-
-static TABLES: Schema =
-    Schema::new(|dialect| Outbox::migration(dialect).collect()).with_seed(MARIADB_SLOTS, MARIADB_HAS_SLOTS);
 
 /// Sends messages to one topic, in the SQL transactions of the service.
 ///
@@ -195,18 +189,17 @@ impl Outbox {
 
     /// The statements that create the tables of all outboxes of a database, for the service's migrations.
     pub fn migration(dialect: Dialect) -> impl Iterator<Item = &'static str> {
-        let tables = tables(dialect).iter();
-        tables.flat_map(|table| table.statements.iter().copied())
+        OUTBOX.statements(dialect)
     }
 
-    /// Creates the tables that are missing. Several processes may call this concurrently. The relay creates the tables, too, when it
+    /// Creates or migrates the tables. Several processes may call this concurrently. The relay creates the tables, too, when it
     /// starts.
     ///
     /// # Errors
     ///
     /// The database cannot create a table.
     pub async fn create_tables(sql: &mut impl Sql) -> Result<(), BoxError> {
-        TABLES.create(sql).await
+        OUTBOX.create(sql).await
     }
 }
 

@@ -19,7 +19,16 @@ use unanimo_sql::postgres::replication::{LogEvent, Replication};
 use unanimo_sql::postgres::sql::Sql;
 use unanimo_sql::{BoxError, with_timeout};
 
-use crate::outbox::tables::PUBLICATION;
+/// Reads the publication for logical replication of the outbox: its name as a literal for the replication protocol, or null if it is
+/// missing; the statement that creates it; and the prefix of replication slots. The publication contains only positions, or whole rows
+/// before PostgreSQL 15.
+const PUBLICATION: &str = "select \
+    (select quote_literal(quote_ident(pubname)) from pg_publication_rel join pg_publication publication on publication.oid = prpubid \
+    where prrelid = outbox.oid and pubinsert and starts_with(pubname::text, 'unanimo_outbox') limit 1), \
+    format('create publication %I for table %I.%I%s with (publish = ''insert'')', 'unanimo_outbox_' || nspname::text, nspname, relname, \
+    case when current_setting('server_version_num')::int >= 150000 then ' (position)' end), \
+    'unanimo_outbox_' || outbox.oid::text \
+    from pg_class outbox join pg_namespace namespace on namespace.oid = relnamespace where outbox.oid = 'unanimo_outbox'::regclass";
 
 /// Timeout for the start of the replication, which waits for running transactions.
 const START_TIMEOUT: Duration = Duration::from_secs(600);

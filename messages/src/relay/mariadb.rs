@@ -19,10 +19,9 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
+use unanimo_sql::BoxError;
 use unanimo_sql::mariadb::connector::Connector;
-use unanimo_sql::{BoxError, Dialect};
 
-use crate::outbox::tables::tables;
 use crate::relay::options::{RelayError, RelayOptions};
 use crate::relay::queues::{OutboxRow, Refusal};
 use crate::relay::store::{OutboxDatabase, Page, READ_ONLY, Store};
@@ -114,9 +113,7 @@ impl OutboxDatabase for MariaDbDatabase {
     async fn open(&self, answered_at: &watch::Sender<Instant>) -> Result<MariaDbStore, BoxError> {
         let mut outbox = self.connect().await?;
         outbox.run(SETTINGS).await?;
-        for table in tables(Dialect::MariaDb) {
-            setup::create_table(&mut outbox, table).await?;
-        }
+        outbox.prepare_tables().await?;
         let mut is_standby = false;
         while outbox.value::<Option<u32>>(LOCK).await? != Some(1) {
             if !is_standby {

@@ -160,7 +160,8 @@ async fn run_sessions<D: OutboxDatabase>(relay: RelayTask<D>, mut stop: watch::R
             backoff.reset();
             reported.clear();
         }
-        let error = error_chain(&*error);
+        // One line, although a remedy may have several SQL statements.
+        let error = error_chain(&*error).replace('\n', " ");
         if reported != error {
             tracing::warn!(%error, "relay session failed; messages wait in the outbox, retrying with backoff");
             reported = error;

@@ -18,10 +18,10 @@ use tokio_postgres::types::{FromSqlOwned, ToSql};
 use unanimo_sql::check::{POSTGRES_SETTINGS, refuse};
 use unanimo_sql::postgres::connector::Connector;
 use unanimo_sql::postgres::sql::Sql;
-use unanimo_sql::{BoxError, Dialect, POSTGRES_READ_COMMITTED, with_timeout};
+use unanimo_sql::schema::{OUTBOX, prepare};
+use unanimo_sql::{BoxError, POSTGRES_READ_COMMITTED, with_timeout};
 
 use crate::message::Message;
-use crate::outbox::tables::tables;
 use crate::relay::log::Log;
 use crate::relay::options::{RelayError, RelayOptions};
 use crate::relay::queues::{OutboxRow, Refusal};
@@ -249,15 +249,7 @@ impl OutboxDatabase for PostgresDatabase {
         outbox
             .query(LIMIT_IDLE_SESSION, &[&idle_timeout.as_millis().to_string()])
             .await?;
-        for table in tables(Dialect::Postgres) {
-            let statements = format!(
-                "select {};\n{}",
-                unanimo_sql::schema::LOCK,
-                table.statements.join(";\n")
-            );
-            let created = self.connector.create_table(&outbox.sql, table.name, &statements);
-            with_timeout(TIMEOUT, created).await?;
-        }
+        with_timeout(TIMEOUT, prepare(&mut outbox.sql.client(), &[&OUTBOX], &[])).await?;
         let mut is_standby = false;
         let table = loop {
             if let Some(table) = outbox.value::<Option<u32>>(LOCK).await? {

@@ -19,6 +19,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::select;
 use unanimo_sql::loan::Lender;
+use unanimo_sql::schema::{CONSUMER, SAGAS, Schema};
 use unanimo_sql::{BoxError, Connection, Database, Sql};
 
 use crate::consumer::{Consumer, ConsumerOptions};
@@ -169,7 +170,9 @@ where
         C: Connection,
         D: Database<Connection = C> + Clone,
     {
-        let inbox = Inbox::new(&self.name);
+        static TABLES: [&Schema; 2] = [&CONSUMER, &SAGAS];
+        let mut inbox = Inbox::new(&self.name);
+        inbox.tables = &TABLES;
         let timer = SagaTimer::new(Arc::clone(&self), database.clone());
         let worker = Arc::new(Worker {
             saga: self,

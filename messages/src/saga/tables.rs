@@ -3,66 +3,25 @@
 use std::time::Duration;
 
 use unanimo_sql::loan::Loan;
-use unanimo_sql::{BoxError, Connection, Dialect, Row, Schema, Sql, Statement, Value};
+use unanimo_sql::schema::SAGAS;
+use unanimo_sql::{BoxError, Connection, Dialect, Row, Sql, Statement, Value};
 
 use super::plan::after;
 use super::record::{Record, Status};
 
-/// `begun` counts the inserts of a saga, so that MariaDB reports a duplicate insert as a change.
-const POSTGRES: [&str; 3] = [
-    "create table if not exists unanimo_sagas (
-    saga text collate \"C\" not null,
-    id text collate \"C\" not null,
-    status text collate \"C\" not null,
-    step text not null,
-    since bigint not null,
-    revision bigint not null,
-    effects text not null,
-    reason text,
-    state bytea not null,
-    due bigint not null,
-    begun bigint not null default 1,
-    primary key (saga, id)
-)",
-    "create index if not exists unanimo_sagas_due on unanimo_sagas (saga, due)",
-    "create index if not exists unanimo_sagas_status on unanimo_sagas (saga, status, id)",
-];
-
-const MARIADB: [&str; 1] = ["create table if not exists unanimo_sagas (
-    saga varbinary(200) not null,
-    id varbinary(200) not null,
-    status varbinary(20) not null,
-    step text character set utf8mb4 not null,
-    since bigint not null,
-    revision bigint not null,
-    effects mediumtext character set utf8mb4 not null,
-    reason text character set utf8mb4,
-    state longblob not null,
-    due bigint not null,
-    begun bigint not null default 1,
-    primary key (saga, id),
-    key due (saga, due),
-    key status (saga, status, id)
-) engine = InnoDB row_format = dynamic"];
-
-static TABLES: Schema = Schema::new(|dialect| match dialect {
-    Dialect::Postgres => POSTGRES.to_vec(),
-    Dialect::MariaDb => MARIADB.to_vec(),
-});
-
 /// The table of sagas, as SQL for a migration. Sagas also need [`consumer_tables`](crate::consumer_tables) and those of the
 /// [outbox](crate::Outbox::migration).
 pub fn saga_tables(dialect: Dialect) -> String {
-    TABLES.migration(dialect)
+    SAGAS.script(dialect)
 }
 
-/// Creates the table of sagas if it is missing. Several processes may call this concurrently.
+/// Creates or migrates the table of sagas. Several processes may call this concurrently.
 ///
 /// # Errors
 ///
 /// The role may not create tables: run [`saga_tables`] as another role.
 pub async fn create_saga_tables(sql: &mut impl Sql) -> Result<(), BoxError> {
-    TABLES.create(sql).await
+    SAGAS.create(sql).await
 }
 
 const INSERT_POSTGRES: &str = "insert into unanimo_sagas (saga, id, status, step, since, revision, effects, state, due) \

@@ -12,7 +12,6 @@ mod promise_checks;
 pub mod reservations;
 mod sql_faults;
 mod sweep;
-mod table_report;
 
 pub use call_batcher::CallBatcher;
 pub use decision_queue::DecisionQueue;
@@ -25,7 +24,6 @@ pub use lockout::admit_heartbeat;
 pub use promise_checks::{count_lost, count_reappeared};
 pub use sql_faults::log_sql_fault;
 pub use sweep::{abort_interrupted, sweep};
-pub use table_report::TableReport;
 pub use unanimo_proto::exchange::yield_to_ready_tasks;
 
-pub use crate::resource_manager::{BINDINGS, queue_deadline};
+pub use crate::resource_manager::queue_deadline;

@@ -14,7 +14,7 @@ mod supervisor;
 
 pub(crate) use any_resource_manager::AnyResourceManager;
 pub use api::{Durable, LockHolder, Preparation, ResourceManager, Settlement};
-pub use binding::{BINDINGS, Binding, BindingTable};
+pub use binding::{Binding, BindingTable};
 pub(crate) use binding::{BindingFile, BindingGuard};
 pub use branch_deadline::queue_deadline;
 pub(crate) use branch_deadline::with_branch_deadline;

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use mysql_async::prelude::Queryable as _;
 use mysql_async::{Row, from_row_opt};
-use unanimo_participant::database::BINDINGS;
 use unanimo_participant::{Binding, BindingTable, ResourceError, TransactionId};
+use unanimo_sql::schema::BINDINGS;
 
-use crate::checks::{CREATE_BINDINGS, ServerError, create_table, with_check_timeout};
+use crate::checks::{ServerError, prepare_tables};
 use crate::connections::deadline::{try_with_timeout, unavailable, with_timeout};
 use crate::connections::failure::NO_TABLE;
 use crate::connections::session::BEGIN;
@@ -29,7 +29,7 @@ impl<S: PromiseSource> BindingTable for Bindings<S> {
         Box::pin(async {
             // Avoids the pools, because their first use kills the connections of earlier runs.
             let mut connection = self.0.database().target().connect().await.map_err(unavailable)?;
-            let created = with_check_timeout(create_table(&mut connection, BINDINGS, CREATE_BINDINGS)).await;
+            let created = prepare_tables(&mut connection, &BINDINGS).await;
             created.map_err(|error| match error {
                 ServerError::Query(_) => unavailable(error),
                 refused => ResourceError::failed(refused),

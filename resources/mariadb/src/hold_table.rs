@@ -11,17 +11,6 @@ use crate::table::{EMPTY, bytes_literal};
 
 pub(crate) const TABLE: &str = "unanimo_holds";
 
-/// Creates the table. Its times are UTC, because with local time the change to daylight saving time would shorten holds.
-pub(crate) const CREATE: &str = "create table if not exists unanimo_holds (
-    participant varchar(129) character set ascii collate ascii_bin not null,
-    hold varchar(64) character set ascii collate ascii_bin not null,
-    operation longblob not null,
-    expires datetime(6) not null,
-    transaction char(36) character set ascii collate ascii_bin,
-    primary key (participant, hold),
-    key expires (participant, expires)
-) engine = InnoDB";
-
 pub(crate) fn insert(names: &Names, hold: &HoldId, operation: &[u8], time: Duration) -> String {
     format!(
         "insert into {TABLE} values ('{}', '{hold}', {}, {}, null)",

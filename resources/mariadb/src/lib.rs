@@ -81,5 +81,12 @@ pub use unanimo_sql::mariadb::server_error::ServerError;
 pub use unanimo_sql::mariadb::sql::Sql;
 pub use unanimo_sql::mariadb::target::ConnectionError;
 pub use unanimo_sql::mariadb::tls::TlsError;
+pub use unanimo_sql::schema::TableError;
 pub use unanimo_sql::{BoxError, ClientCertificateError, WrongSetting};
 pub use xa::Xa;
+
+/// The SQL for all tables that a participant may use, for an administrator or a service's own migrations. It creates them in the current database.
+/// It may run again, and on the tables of an earlier release.
+pub fn tables() -> String {
+    unanimo_sql::schema::participant_script(unanimo_sql::Dialect::MariaDb)
+}

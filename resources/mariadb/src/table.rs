@@ -13,16 +13,6 @@ pub(crate) const TABLE: &str = "unanimo_branches";
 /// An SQL expression for `read_only`, which is a number before MariaDB 12, and a word such as `OFF` from 12 on.
 pub(crate) const IS_READ_ONLY: &str = "concat(@@read_only) not in ('0', 'OFF')";
 
-/// Creates the table. `commits` is 0 while a reservation waits for its decision.
-pub(crate) const CREATE: &str = "create table if not exists unanimo_branches (
-    participant varchar(129) character set ascii collate ascii_bin not null,
-    transaction char(36) character set ascii collate ascii_bin not null,
-    started_by char(8) character set ascii collate ascii_bin not null,
-    operation longblob,
-    commits int unsigned not null,
-    primary key (participant, transaction)
-) engine = InnoDB";
-
 /// Adds a reservation with the values of [`reservation`]. The operation is sent as hexadecimal digits, because the server would convert
 /// other values to the character set of the session.
 pub(crate) const RESERVE: &str = "insert into unanimo_branches values (?, ?, ?, unhex(?), 0)";

@@ -11,18 +11,6 @@ use crate::names::{Names, literal};
 
 pub(crate) const TABLE: &str = "unanimo_holds";
 
-/// Creates the table. The index's predicate is always true. Without the predicate, the planner might use this index instead of the primary
-/// key to look up a single hold, if the participant is missing from the table's statistics.
-pub(crate) const CREATE: &str = "create table if not exists unanimo_holds (
-    participant text collate \"C\" not null,
-    hold text collate \"C\" not null,
-    operation bytea not null,
-    expires timestamptz not null,
-    transaction uuid,
-    primary key (participant, hold)
-);
-create index if not exists unanimo_holds_expires on unanimo_holds (participant, expires) where expires is not null";
-
 /// Adds a hold, unless it exists. Returns whether it is new. Fails without the primary key, which a restore adds last.
 pub(crate) fn insert(names: &Names, hold: &HoldId, operation: &[u8], time: Duration) -> String {
     let (participant, operation, expires) = (

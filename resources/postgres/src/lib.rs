@@ -78,4 +78,11 @@ pub use unanimo_sql::postgres::target::ConnectionError;
 pub use unanimo_sql::postgres::tls::TlsError;
 #[doc(hidden)]
 pub use unanimo_sql::postgres::tls::{read_key_pair, read_root_pem};
+pub use unanimo_sql::schema::TableError;
 pub use unanimo_sql::{BoxError, ClientCertificate, ClientCertificateError, WrongSetting};
+
+/// The SQL for all tables that a participant may use, for an administrator or a service's own migrations. It creates them in the current schema.
+/// It may run again, and on the tables of an earlier release.
+pub fn tables() -> String {
+    unanimo_sql::schema::participant_script(unanimo_sql::Dialect::Postgres)
+}

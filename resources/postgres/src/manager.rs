@@ -16,7 +16,7 @@ use unanimo_sql::pool_size;
 use unanimo_sql::postgres::connector::ConnectError;
 
 use crate::branch::operation::{self, BoxedQueries, Queries, Run};
-use crate::checks::check::{check, check_pooler, check_row_key};
+use crate::checks::check::{check, check_pooler};
 use crate::checks::start::StartCheck;
 use crate::connections::connection_string::ConnectionString;
 use crate::connections::driver::{Driver, create_driver};
@@ -29,7 +29,6 @@ use crate::names::{Incarnation, Names};
 use crate::options::PostgresOptions;
 use crate::promise_kind::PromiseKind;
 use crate::reservation::{Reservation, Reservations};
-use crate::row_key::RowKey;
 use crate::server::Server;
 
 /// Upper bound of the operation timeout, because `Duration::MAX` overflows an instant.
@@ -79,11 +78,10 @@ impl<D: Driver> PostgresManager<D> {
         options.connections = pool_size(options.connections);
         options.finishing_connections = pool_size(options.finishing_connections);
         let settings = ConnectionString::parse(&options.url)?;
-        let mut names = Names {
+        let names = Names {
             cluster: options.cluster.clone(),
             participant: options.participant.clone(),
             incarnation: Incarnation::random(),
-            row_key: RowKey::NameAndBucket,
         };
         let mut config = settings.config.clone();
         config.application_name(names.application());
@@ -95,9 +93,6 @@ impl<D: Driver> PostgresManager<D> {
             with_setup_timeout(check_pooler(&first.connection, options.role.as_deref())).await??;
         }
         let checked = with_setup_timeout(check(&first.connection, &mut options)).await??;
-        if options.shares_journal {
-            names.row_key = with_setup_timeout(check_row_key(&first.connection)).await??;
-        }
         // Creates the service's driver here, so that an unsupported connection string is reported before the first operation.
         let driver = create_driver::<D>(&settings)?;
         let checks_client = target.enable_dead_client_detection(&first).await?;

@@ -10,14 +10,6 @@ use crate::names::{Incarnation, Names, literal};
 /// The name of the table. The server finds it by the connection's `search_path`.
 pub(crate) const TABLE: &str = "unanimo_marks";
 
-pub(crate) const CREATE: &str = "create table if not exists unanimo_marks (
-    participant text collate \"C\" not null,
-    transaction uuid not null,
-    prepared_by text not null,
-    request text,
-    primary key (participant, transaction)
-)";
-
 /// A setting that lasts until the end of the branch's SQL transaction, and so shows whether this transaction is still open.
 pub(crate) const SETTING: &str = "unanimo.transaction";
 

@@ -5,8 +5,6 @@ use std::fmt;
 use unanimo_participant::{Bytes, ClusterId, ParticipantId, TransactionId};
 pub(crate) use unanimo_sql::postgres::quoting::{identifier, literal};
 
-use crate::row_key::RowKey;
-
 /// Maximum length of an `application_name`. The server truncates longer ones silently.
 const APPLICATION_NAME_BYTES: usize = 63;
 
@@ -56,8 +54,6 @@ pub(crate) struct Names {
     pub(crate) cluster: ClusterId,
     pub(crate) participant: ParticipantId,
     pub(crate) incarnation: Incarnation,
-    /// Unused with a data folder.
-    pub(crate) row_key: RowKey,
 }
 
 impl Names {
@@ -170,7 +166,6 @@ mod tests {
             cluster: "shop".parse().unwrap(),
             participant: participant.parse().unwrap(),
             incarnation: Incarnation(0xab),
-            row_key: RowKey::NameAndBucket,
         }
     }
 

@@ -19,18 +19,6 @@ use crate::server::{OpenPromise, Server};
 
 pub(crate) const TABLE: &str = "unanimo_reservations";
 
-/// Creates the table. The index finds the few waiting reservations among many marks.
-pub(crate) const CREATE: &str = "create table if not exists unanimo_reservations (
-    participant text collate \"C\" not null,
-    transaction uuid not null,
-    reserved_by text not null,
-    reserved timestamptz not null,
-    request text,
-    operation bytea,
-    primary key (participant, transaction)
-);
-create index if not exists unanimo_reservations_waiting on unanimo_reservations (participant, transaction) where operation is not null";
-
 /// Whether the table exists, and this role may read it.
 pub(crate) const IS_READABLE: &str =
     "select has_table_privilege(to_regclass('unanimo_reservations')::oid, 'select')";

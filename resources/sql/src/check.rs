@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use thiserror::Error;
 
 use crate::database::Connection;
+use crate::schema::{Schema, check_existing};
 use crate::sql::{BoxError, Dialect};
 use crate::wrong_setting::{WrongSetting, join_settings};
 
@@ -54,14 +55,25 @@ pub struct UnsafeServer(pub Vec<WrongSetting>);
 #[derive(Default)]
 pub struct ServerCheck {
     has_safe_tables: AtomicBool,
+    /// The library's own tables that the pool's user needs, and whether all of them exist and have passed.
+    own_tables: &'static [&'static Schema],
+    has_own_tables: AtomicBool,
 }
 
 impl ServerCheck {
+    /// A check that includes these [tables of the library](crate::schema::check).
+    pub fn with_tables(own_tables: &'static [&'static Schema]) -> Self {
+        Self {
+            own_tables,
+            ..Self::default()
+        }
+    }
+
     /// Checks the server of a new connection.
     ///
     /// # Errors
     ///
-    /// [`UnsafeServer`], or a query has failed.
+    /// [`UnsafeServer`] or [`TableError`](crate::schema::TableError), or a query has failed.
     pub async fn run(&self, sql: &mut impl Connection) -> Result<(), BoxError> {
         let mut rows = Vec::new();
         if sql.dialect() == Dialect::Postgres {
@@ -74,6 +86,11 @@ impl ServerCheck {
         }
         refuse(rows.iter().filter_map(|row| row.text(0).zip(row.text(1))))?;
         self.has_safe_tables.store(true, Ordering::Relaxed);
+        if !self.own_tables.is_empty() && !self.has_own_tables.load(Ordering::Relaxed) {
+            // Boxed, because every caller's future would contain this large one.
+            let is_complete = Box::pin(check_existing(sql, self.own_tables)).await?;
+            self.has_own_tables.fetch_or(is_complete, Ordering::Relaxed);
+        }
         Ok(())
     }
 }
@@ -87,12 +104,20 @@ pub fn refuse(rows: impl IntoIterator<Item = (String, String)>) -> Result<(), Un
     refuse_unless(&std::env::var(ACCEPT).unwrap_or_default(), rows)
 }
 
+/// Whether [`ACCEPT`] names this setting or table.
+pub(crate) fn is_accepted(name: &str) -> bool {
+    is_listed(&std::env::var(ACCEPT).unwrap_or_default(), name)
+}
+
+fn is_listed(accepted: &str, name: &str) -> bool {
+    accepted.split(',').any(|one| one.trim() == name)
+}
+
 fn refuse_unless(
     accepted: &str,
     rows: impl IntoIterator<Item = (String, String)>,
 ) -> Result<(), UnsafeServer> {
-    let is_accepted = |name: &str| accepted.split(',').any(|one| one.trim() == name);
-    let refused = rows.into_iter().filter(|(name, _)| !is_accepted(name));
+    let refused = rows.into_iter().filter(|(name, _)| !is_listed(accepted, name));
     let wrong: Vec<WrongSetting> = refused.map(|(name, value)| explain(&name, value)).collect();
     match wrong.is_empty() {
         true => Ok(()),

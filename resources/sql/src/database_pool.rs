@@ -8,6 +8,7 @@ use tokio::time::Instant;
 use crate::check::ServerCheck;
 use crate::database::{Connection, Database, Row, with_timeout};
 use crate::pool::{Dialer, Lease, Pool};
+use crate::schema::Schema;
 use crate::sql::{BoxError, Dialect, Sql as _, Value};
 use crate::statement::Statement;
 
@@ -84,22 +85,28 @@ impl<D: Database> Dialer for DatabaseDialer<D> {
 impl<D: Database> DatabasePool<D> {
     /// A pool of at most `size` connections. On MariaDB each session begins with the statement `mariadb`.
     pub fn new(database: D, size: usize, mariadb: &'static str) -> Self {
-        Self::with_isolation(database, size, mariadb, false)
+        Self::with_isolation(database, size, mariadb, false, &[])
     }
 
     /// A pool for this library's own statements. Its sessions default to read committed, except PostgreSQL sessions behind a pooler, which
-    /// may share them with the service.
-    pub fn read_committed(database: D, size: usize) -> Self {
-        Self::with_isolation(database, size, READ_COMMITTED, true)
+    /// may share them with the service. It opens no connection while one of `tables` is unfit for use.
+    pub fn read_committed(database: D, size: usize, tables: &'static [&'static Schema]) -> Self {
+        Self::with_isolation(database, size, READ_COMMITTED, true, tables)
     }
 
-    fn with_isolation(database: D, size: usize, mariadb: &'static str, is_read_committed: bool) -> Self {
+    fn with_isolation(
+        database: D,
+        size: usize,
+        mariadb: &'static str,
+        is_read_committed: bool,
+        tables: &'static [&'static Schema],
+    ) -> Self {
         let dialer = DatabaseDialer {
             database,
             mariadb,
             is_read_committed,
             size,
-            check: ServerCheck::default(),
+            check: ServerCheck::with_tables(tables),
         };
         Self(Pool::new(dialer, size))
     }

@@ -7,6 +7,7 @@
 //! - [`Pool`] bounds the connections, and never reuses one whose state is unknown.
 //! - [`check`] refuses a server that could lose commits, [`loan`] lends a transaction to a service's code, and [`redact`] keeps the data of
 //!   rows out of errors.
+//! - [`schema`] migrates and checks the library's own tables.
 //!
 //! The crate is internal: services name `unanimo-postgres`, `unanimo-mariadb`, `unanimo-messages` or `unanimo-http`, which re-export what
 //! they need. It knows nothing of the commit protocol, so a service that only sends messages compiles neither gRPC nor a journal.

@@ -4,6 +4,7 @@ use std::time::{Duration, SystemTime};
 
 use mysql_async::Conn;
 use mysql_async::prelude::{FromRow, Queryable as _};
+use unanimo_sql::schema::{OUTBOX, prepare};
 use unanimo_sql::{BoxError, check_usable, with_timeout};
 
 use crate::message::Message;
@@ -30,6 +31,11 @@ impl MariaDbOutbox {
 
     pub(super) fn server_version(&self) -> (u16, u16, u16) {
         self.connection.server_version()
+    }
+
+    /// Migrates and checks the tables of the outbox.
+    pub(super) async fn prepare_tables(&mut self) -> Result<(), BoxError> {
+        with_timeout(TIMEOUT, prepare(&mut self.connection, &[&OUTBOX], &[])).await
     }
 
     /// Stores these refusals, which stops their keys.

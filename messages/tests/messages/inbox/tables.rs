@@ -1,14 +1,23 @@
 //! Creation of the tables: concurrently, without the CREATE privilege, and by a restore.
 
+use std::future::pending;
+use std::sync::Arc;
+
 use local_processes::MariaDbServer;
 use unanimo_core::error_chain;
-use unanimo_messages::saga::{Progress, Saga, Step, create_saga_tables};
+use unanimo_messages::saga::{Progress, Saga, Status, Step, create_saga_tables};
 use unanimo_messages::{
-    Connection as _, Database as _, Dialect, Inbox, Message, Outbox, create_consumer_tables,
+    BoxError, Connection as _, Consumer, Database as _, Dialect, Inbox, Message, Outbox,
+    create_consumer_tables,
 };
 
+use super::broker::Broker;
+use super::consumers::quick;
+use super::crashing_database::CrashingSession;
+use super::sagas::{Order, Shop, wait_for};
 use super::session::{Service, Session};
-use super::world::{World, message};
+use super::world::{World, message, wait_until};
+use crate::log;
 use crate::servers::folder;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -122,5 +131,51 @@ async fn nothing_counts_as_new_while_a_table_lacks_its_primary_key() {
         let error = error_chain(&*handle.await.expect_err(&restore));
         assert!(error.contains("no unique or exclusion constraint"), "{error}");
         sql.run("rollback").await.unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_consumer_waits_until_its_tables_are_safe() {
+    log::start();
+    for world in World::both("unsafe_inbox").await {
+        let remedy = world.make_unsafe("unanimo_inbox_07").await;
+        let broker = Broker::default();
+        broker.send([message(1, 0)]);
+        let handler = async move |_: Message| -> Result<(), BoxError> { Ok(()) };
+        let consumer = Consumer::new(Inbox::new("billing"), broker.subscribe(), world.database.clone());
+        let running = tokio::spawn(consumer.options(quick()).run(handler, pending()));
+        wait_until("the remedy", async || {
+            log::lines(&[&remedy]) > 0 || broker.len() == 0
+        })
+        .await;
+        assert_eq!(broker.len(), 1);
+        world.run(&remedy).await;
+        broker.until_empty().await;
+        running.abort();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_saga_waits_until_its_table_is_safe() {
+    log::start();
+    for shop in Shop::both("unsafe_sagas").await {
+        let remedy = shop.world.make_unsafe("unanimo_sagas").await;
+        let step = Step::new("pay", async |_: &mut CrashingSession, _: &mut Order| {
+            Ok(Progress::Done)
+        });
+        let saga = Arc::new(Saga::new("checkout").step(step));
+        shop.begin(&saga, "1").await;
+        let running = shop.run(&saga, "checkout", shop.database(), quick());
+        let sagas = shop.sagas("checkout");
+        let running_sagas = "select count(*) from unanimo_sagas where status = 'running'";
+        let is_running = async || shop.world.integers(running_sagas).await == [1];
+        wait_until("the remedy", async || {
+            log::lines(&[&remedy]) > 0 || !is_running().await
+        })
+        .await;
+        assert!(is_running().await);
+        shop.world.run(&remedy).await;
+        wait_for(&sagas, "1", Status::Finished).await;
+        running.abort();
     }
 }

@@ -74,6 +74,16 @@ impl World {
         self.connect().await.run(statements).await.unwrap();
     }
 
+    /// Makes a table forget commits in a crash, or keep the rows of a rollback. Returns the statement that mends it.
+    pub(crate) async fn make_unsafe(&self, table: &str) -> String {
+        let (damage, remedy) = match self.dialect {
+            Dialect::Postgres => ("set unlogged", "set logged"),
+            Dialect::MariaDb => ("engine = MyISAM", "engine = InnoDB"),
+        };
+        self.run(&format!("alter table {table} {damage}")).await;
+        format!("alter table {table} {remedy}")
+    }
+
     /// The integers of the first row.
     pub(crate) async fn integers(&self, query: &'static str) -> Vec<i64> {
         integers(&mut self.connect().await, query).await

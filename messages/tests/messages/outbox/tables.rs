@@ -6,12 +6,13 @@ use tokio::time::timeout;
 use unanimo_messages::{Event, MAX_PAYLOAD, Outbox, Relay, RelayOptions};
 
 use super::broker::RefusingBroker;
-use super::support::{RELAY, RESTORE, TestOutbox, event, on_both_databases, postgres};
+use super::support::{RELAY, RESTORE, TestOutbox, event, on_both_databases, postgres, wait_for_log};
 use crate::servers::TIMEOUT;
 
 on_both_databases![
     a_process_starts_while_a_transaction_has_messages,
-    invalid_messages_are_refused_client_side
+    invalid_messages_are_refused_client_side,
+    a_relay_waits_until_its_table_is_safe
 ];
 
 /// The columns of an outbox table in the manual of Debezium's event router: name, type, length, and whether it may be null. The
@@ -183,6 +184,24 @@ async fn missing_slots_are_restored() {
         sql.number("select count(*) from unanimo_outbox_turns").await,
         4097
     );
+}
+
+async fn a_relay_waits_until_its_table_is_safe(world: TestOutbox) {
+    crate::log::start();
+    let (damage, remedy) = match world.url.starts_with("postgres") {
+        true => ("set unlogged", "set logged"),
+        false => ("engine = MyISAM", "engine = InnoDB"),
+    };
+    let [damage, remedy] = [damage, remedy].map(|change| format!("alter table unanimo_outbox {change}"));
+    let mut sql = world.connect().await;
+    sql.run(&damage).await;
+    world.commit("a1").await;
+    let broker = RefusingBroker::default();
+    let _relay = world.relay(&broker).await;
+    wait_for_log(&["relay session failed", &remedy]).await;
+    assert_eq!(broker.deliveries(), 0);
+    sql.run(&remedy).await;
+    assert_eq!(broker.texts(1).await, ["a1"]);
 }
 
 async fn invalid_messages_are_refused_client_side(world: TestOutbox) {

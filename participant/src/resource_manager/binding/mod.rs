@@ -7,4 +7,4 @@ mod table;
 
 pub(crate) use file::BindingFile;
 pub(crate) use guard::BindingGuard;
-pub use table::{BINDINGS, Binding, BindingTable};
+pub use table::{Binding, BindingTable};

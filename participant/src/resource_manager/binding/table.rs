@@ -6,7 +6,7 @@ use thiserror::Error;
 use crate::{ResourceError, TransactionId};
 
 /// The name of the table, whose columns are `participant`, `folder` and `version`.
-pub const BINDINGS: &str = "unanimo_bindings";
+pub(super) const BINDINGS: &str = "unanimo_bindings";
 
 /// The value that a data folder and its database both store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -8,9 +8,9 @@ use mysql_async::{Conn, Row};
 use tokio::time::timeout;
 use unanimo_sql::WrongSetting;
 use unanimo_sql::check::{MARIADB_SETTINGS, MARIADB_TABLES, refuse};
+use unanimo_sql::schema::{BINDINGS, BRANCHES, HOLDS, JOURNAL, Schema, account, prepare};
 
 use super::error::ServerError;
-use super::tables::{account, create_tables};
 use crate::connections::failure::{XA_DENIED, code};
 use crate::flavor::Flavor;
 use crate::table::IS_READ_ONLY;
@@ -97,10 +97,18 @@ pub(crate) async fn check(
     if !wrong.is_empty() {
         return Err(ServerError::Settings(wrong));
     }
-    create_tables(connection, shares_journal).await?;
+    match shares_journal {
+        true => prepare(connection, &[&JOURNAL], &[&HOLDS]).await?,
+        false => prepare(connection, &[&BRANCHES], &[&HOLDS, &BINDINGS]).await?,
+    }
     warn_of_replication(connection, flavor).await?;
     warn_of_connection_limits(connection, connections).await?;
     Ok(flavor)
+}
+
+/// Migrates and checks a group of tables that is created on first use.
+pub(crate) async fn prepare_tables(connection: &mut Conn, group: &'static Schema) -> Result<(), ServerError> {
+    with_check_timeout(async { Ok(prepare(connection, &[group], &[]).await?) }).await
 }
 
 /// Checks that the server has XA transactions, and that the user may recover them.

@@ -11,48 +11,6 @@ use crate::flavor::Flavor;
 use crate::names::{Names, lock_numbers};
 use crate::table::{EMPTY, IS_READ_ONLY, bytes_literal, delete_by_key};
 
-/// A row for each participant. `position` is the highest position when the generation began.
-const PARTICIPANTS: &str = "create table if not exists unanimo_participants (
-    participant varchar(129) character set ascii collate ascii_bin primary key,
-    generation bigint unsigned not null,
-    position bigint unsigned not null,
-    is_confirmed bool not null,
-    cluster_identity char(32) character set ascii,
-    closed_below char(36) character set ascii collate ascii_bin
-) engine = InnoDB";
-
-/// A row for each live process, with its generation.
-const PROCESSES: &str = "create table if not exists unanimo_processes (
-    participant varchar(129) character set ascii collate ascii_bin not null,
-    session char(17) character set ascii collate ascii_bin not null,
-    address varchar(300) character set ascii not null,
-    generation bigint unsigned not null,
-    primary key (participant, session)
-) engine = InnoDB";
-
-/// A row for each promise, kept after the promise has ended. An extra row without a transaction stores the position of the last sync.
-/// Transaction ids increase with time, so new rows are appended to the index.
-const PROMISES: &str = "create table if not exists unanimo_promises (
-    transaction char(36) character set ascii collate ascii_bin not null,
-    participant varchar(129) character set ascii collate ascii_bin not null,
-    position bigint unsigned not null auto_increment,
-    waiting_since timestamp(3) null,
-    is_committed bool not null default false,
-    request binary(32),
-    record longblob,
-    operation longblob,
-    primary key (transaction, participant),
-    key `position` (position),
-    key waiting (participant, waiting_since)
-) engine = InnoDB";
-
-/// The tables of this module, with the statements that create them.
-pub(crate) const ALL: [(&str, &str); 3] = [
-    ("unanimo_participants", PARTICIPANTS),
-    ("unanimo_processes", PROCESSES),
-    ("unanimo_promises", PROMISES),
-];
-
 /// Whether a connection in the process list was active in the last five seconds; MySQL counts whole seconds. Without a heartbeat for so
 /// long a process counts as dead. A live process sends one every second.
 const IS_RECENT: &str = "/*M! time_ms < 5000 */ /*!80000 time <= 5 */";

@@ -9,9 +9,8 @@ use unanimo_participant::{Bytes, ResourceError};
 
 use super::{Reservation, Reservations};
 use crate::branch::database::Database;
-use crate::checks::{create_table, warn_of_connection_limits, with_check_timeout};
+use crate::checks::{prepare_tables, warn_of_connection_limits, with_check_timeout};
 use crate::connections::deadline::{unavailable, with_timeout};
-use crate::hold_table;
 
 /// Holds of a service's customers, which reserve resources before an order. Clones share their connections.
 ///
@@ -79,8 +78,8 @@ impl<R: Reservation> Reservations<R> {
         let expiry = self.database.hold_expiry();
         let start = async {
             let mut connection = self.database.target().connect().await.map_err(unavailable)?;
-            let created = create_table(&mut connection, hold_table::TABLE, hold_table::CREATE);
-            with_check_timeout(created).await.map_err(unavailable)?;
+            let created = prepare_tables(&mut connection, &unanimo_sql::schema::HOLDS);
+            created.await.map_err(unavailable)?;
             let checked = warn_of_connection_limits(&mut connection, self.database.connections_with_holds());
             with_check_timeout(checked).await.map_err(unavailable)?;
             // Ignores a failed disconnect, because the table exists and this connection is not used again.

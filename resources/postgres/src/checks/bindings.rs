@@ -4,12 +4,11 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use tokio_postgres::error::SqlState;
-use unanimo_participant::database::BINDINGS;
 use unanimo_participant::{Binding, BindingTable, ResourceError, TransactionId};
+use unanimo_sql::schema::BINDINGS;
 
 use super::failover::FailoverCheck;
 use super::start::StartCheck;
-use super::tables::CREATE_BINDINGS;
 use crate::connections::connection::column;
 use crate::connections::driver::Driver;
 use crate::connections::failure::has_code;
@@ -60,7 +59,7 @@ impl<D: Driver> Bindings<D> {
 impl<D: Driver> BindingTable for Bindings<D> {
     fn open(&self) -> BoxFuture<'_, Result<Option<Binding>, ResourceError>> {
         Box::pin(async {
-            self.start.create_table(BINDINGS, CREATE_BINDINGS).await?;
+            self.start.prepare_tables(&BINDINGS).await?;
             self.query(&Binding::select_sql(&self.server.names.owner())).await
         })
     }

@@ -3,16 +3,15 @@
 use tokio_postgres::error::SqlState;
 use unanimo_sql::WrongSetting;
 use unanimo_sql::check::{POSTGRES_SETTINGS, UnsafeServer, refuse};
+use unanimo_sql::schema::{BINDINGS, BRANCHES, HOLDS, JOURNAL, RESERVATIONS, prepare};
 
 use super::error::ServerError;
-use super::tables::create_all;
 use crate::connections::connection::{Connection, column};
 use crate::connections::driver::Driver;
 use crate::connections::failure::{Failure, has_code};
 use crate::limits::{ConnectionLimit, Limits, ProcessDemand, SLOTS};
 use crate::names::identifier;
 use crate::options::PostgresOptions;
-use crate::row_key::{ADD_BUCKETS, HAS_BUCKETS, RowKey};
 
 /// The first version with `pg_current_xact_id_if_assigned`.
 const MIN_VERSION: usize = 130_000;
@@ -27,7 +26,7 @@ pub(crate) struct CheckedServer {
     pub(crate) limits: Limits,
 }
 
-/// Checks the server, fits the default pools to it, and creates the tables that are missing.
+/// Checks the server, fits the default pools to it, and migrates the tables that every participant of this kind needs.
 pub(crate) async fn check(
     connection: &Connection,
     options: &mut PostgresOptions,
@@ -90,7 +89,11 @@ pub(crate) async fn check(
     if !options.shares_journal {
         check_timeline(connection).await?;
     }
-    create_all(connection, options.shares_journal).await?;
+    let mut client = &connection.client;
+    match options.shares_journal {
+        true => prepare(&mut client, &[&BRANCHES, &JOURNAL], &[&RESERVATIONS, &HOLDS]).await?,
+        false => prepare(&mut client, &[&BRANCHES], &[&RESERVATIONS, &HOLDS, &BINDINGS]).await?,
+    }
     Ok(CheckedServer {
         no_slots: wrong.pop(),
         limits,
@@ -105,18 +108,6 @@ pub(crate) async fn check_durability<D: Driver>(connection: &mut D::Connection) 
         .map_err(Failure::of::<D>)?;
     let setting = <[String; 2]>::try_from(row).ok().map(Into::into);
     refuse(setting).map_err(|error| Failure::Refused(error.to_string()))
-}
-
-/// Reads the key of the participant's row in the shared journal, and warns if the key has no bucket, which is slow.
-pub(crate) async fn check_row_key(connection: &Connection) -> Result<RowKey, ServerError> {
-    if !connection.rows(HAS_BUCKETS).await?.is_empty() {
-        return Ok(RowKey::NameAndBucket);
-    }
-    tracing::warn!(
-        "the table unanimo_participants has no column bucket: promises slow down while pg_dump or another long transaction runs. Run \
-         `{ADD_BUCKETS}` as its owner, and restart the processes one by one"
-    );
-    Ok(RowKey::Name)
 }
 
 /// Checks that the role can read the WAL timeline, which some managed servers forbid.

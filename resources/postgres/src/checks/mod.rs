@@ -6,6 +6,5 @@ pub(crate) mod failover;
 pub(crate) mod other_schemas;
 pub(crate) mod start;
 pub(crate) mod sweep;
-pub(crate) mod tables;
 
 pub(crate) use unanimo_sql::postgres::server_error as error;

@@ -6,11 +6,11 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use tokio::sync::OnceCell;
 use unanimo_participant::ResourceError;
+use unanimo_sql::schema::{RESERVATIONS, Schema, prepare};
 
 use super::check::CheckedServer;
 use super::error::ServerError;
 use super::other_schemas::list_own_prepared;
-use super::tables::create_unpartitioned;
 use crate::connections::connection::column;
 use crate::connections::driver::Driver;
 use crate::connections::pool::Pool;
@@ -89,7 +89,7 @@ impl StartCheck {
             if !too_low.is_empty() {
                 return Err(ResourceError::failed(ServerError::Settings(too_low)));
             }
-            self.create_table(table::TABLE, table::CREATE).await?;
+            self.prepare_tables(&RESERVATIONS).await?;
             if !list_own_prepared(&self.server).await?.is_empty() {
                 return Err(ResourceError::unavailable(
                     "an earlier run has left prepared transactions, which keep their locks: run the service with \
@@ -132,23 +132,15 @@ impl StartCheck {
         }
     }
 
-    /// Creates a table if it is missing, and checks that the role may use it.
-    pub(crate) async fn create_table(
-        &self,
-        table: &'static str,
-        statement: &str,
-    ) -> Result<(), ResourceError> {
+    /// Migrates and checks a group of tables that is created on first use.
+    pub(crate) async fn prepare_tables(&self, group: &'static Schema) -> Result<(), ResourceError> {
         let lease = self.server.connection().await?;
-        let creating = create_unpartitioned(&lease.connection.connection, table, statement);
-        let created = with_setup_timeout(creating)
+        let prepared = with_setup_timeout(prepare(&mut &lease.connection.connection.client, &[group], &[]))
             .await
             .map_err(ResourceError::unavailable)?;
-        created.map_err(|error| match error {
-            // A restore in progress adds the key later.
-            ServerError::Query(_) | ServerError::WithoutPrimaryKey { .. } => {
-                ResourceError::unavailable(error)
-            }
-            refused => ResourceError::failed(refused),
+        prepared.map_err(|error| match error.is_transient() {
+            true => ResourceError::unavailable(ServerError::from(error)),
+            false => ResourceError::failed(ServerError::from(error)),
         })?;
         lease.release();
         Ok(())

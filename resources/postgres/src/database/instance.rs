@@ -138,8 +138,8 @@ impl<D: Driver> Database<D> {
     }
 
     /// Creates the table of holds if it is missing, and counts their connections towards the server's limits.
-    pub(crate) async fn start_holding(&self, table: &'static str, create: &str) -> Result<(), ResourceError> {
-        self.start.create_table(table, create).await?;
+    pub(crate) async fn start_holding(&self) -> Result<(), ResourceError> {
+        self.start.prepare_tables(&unanimo_sql::schema::HOLDS).await?;
         self.start
             .count_hold_connections(self.sessions.hold_connections());
         Ok(())

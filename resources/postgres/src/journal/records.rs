@@ -176,11 +176,10 @@ async fn store(
         (&transactions, Type::TEXT_ARRAY),
         (&records, Type::BYTEA_ARRAY),
     ];
-    let key = server.names.row_key;
-    let rows = match server.query(&tables::insert_records(key), &parameters).await? {
+    let rows = match server.query(&tables::insert_records(), &parameters).await? {
         // A repeated Prepare may find a record, for example after a crash before `PREPARE TRANSACTION`.
         Err(error) if has_code(&error, &SqlState::UNIQUE_VIOLATION) => {
-            server.query(&tables::upsert_records(key), &parameters).await?
+            server.query(&tables::upsert_records(), &parameters).await?
         }
         inserted => inserted,
     };

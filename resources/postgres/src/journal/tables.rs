@@ -13,7 +13,7 @@ use crate::marks::{self, FORCE_SYNCHRONOUS_COMMIT, SETTING, array};
 use crate::names::{Incarnation, Names, literal};
 use crate::promise_age::age_seconds;
 use crate::promise_kind::PromiseKind;
-use crate::row_key::RowKey;
+use crate::row_key;
 
 /// Identifies one run of the server, by its start time. On a physical backup or a promoted standby this value always differs, unlike the
 /// system identifier and the timeline, which a copy has in common with the original.
@@ -30,7 +30,7 @@ fn generation_tag(run: &str) -> String {
 
 /// The condition that selects this participant's row.
 pub(super) fn own_row(names: &Names) -> String {
-    names.row_key.condition(&literal(&names.owner()))
+    row_key::condition(&literal(&names.owner()))
 }
 
 /// The condition that a participant's generation began in this run of the server, and in this copy of the table.
@@ -41,45 +41,6 @@ pub(super) fn began_here() -> String {
         generation_tag("server_run")
     )
 }
-
-/// A row for each participant, another for its [kind of promises](claim_kind), and the row of [`WAIT_FOR_DISK`]. For `bucket` see
-/// [`row_key`](crate::row_key).
-const PARTICIPANTS: &str = "create table if not exists unanimo_participants (
-    participant text collate \"C\" not null,
-    generation bigint not null,
-    position bigint not null,
-    server_run bigint not null,
-    is_confirmed boolean not null,
-    cluster_identity text,
-    closed_below uuid,
-    bucket bigint not null default 0,
-    primary key (participant, bucket)
-)";
-
-/// A row for each process of a participant, with its last heartbeat.
-const PROCESSES: &str = "create table if not exists unanimo_processes (
-    participant text collate \"C\" not null,
-    process text not null,
-    address text not null,
-    seen timestamptz not null,
-    primary key (participant, process)
-)";
-
-/// A row for each open promise.
-const PROMISES: &str = "create table if not exists unanimo_promises (
-    participant text collate \"C\" not null,
-    transaction uuid not null,
-    position bigint not null,
-    record bytea not null,
-    primary key (participant, transaction)
-)";
-
-/// The tables of this module, with the statements that create them.
-pub(crate) const ALL: [(&str, &str); 3] = [
-    ("unanimo_participants", PARTICIPANTS),
-    ("unanimo_processes", PROCESSES),
-    ("unanimo_promises", PROMISES),
-];
 
 /// After this time without a heartbeat a process counts as dead.
 pub(super) const LIVENESS_TIMEOUT: &str = "interval '5 seconds'";
@@ -192,8 +153,12 @@ pub(crate) fn leave(names: &Names) -> String {
 }
 
 /// Advances the position by `count`, if the generation is confirmed, and [began here](began_here). The SQL ends with the `where` clause.
-fn advance(key: RowKey, participant: &str, generation: &str, count: &str) -> String {
-    let (assignments, row, began_here) = (key.advance(count), key.condition(participant), began_here());
+fn advance(participant: &str, generation: &str, count: &str) -> String {
+    let (assignments, row, began_here) = (
+        row_key::advance(count),
+        row_key::condition(participant),
+        began_here(),
+    );
     format!(
         "update unanimo_participants set {assignments} where {row} and generation = {generation} and is_confirmed and {began_here}"
     )
@@ -204,10 +169,9 @@ fn advance(key: RowKey, participant: &str, generation: &str, count: &str) -> Str
 /// look like a lost promise.
 ///
 /// Parameters: the participant, the generation, the transactions and their records. The commit is asynchronous.
-pub(super) fn upsert_records(key: RowKey) -> String {
+pub(super) fn upsert_records() -> String {
     // Only a replaced row has a nonzero `xmax`, because the server locks it before the update.
     write_records(
-        key,
         "on conflict (participant, transaction) do update set position = excluded.position, record = excluded.record \
          returning transaction, xmax <> 0 as is_replaced",
         "array(select transaction::text from recorded where is_replaced)",
@@ -215,12 +179,12 @@ pub(super) fn upsert_records(key: RowKey) -> String {
 }
 
 /// Like [`upsert_records`], but cheaper. Fails with a unique violation if a transaction already has a record.
-pub(super) fn insert_records(key: RowKey) -> String {
-    write_records(key, "", "'{}'::text[]")
+pub(super) fn insert_records() -> String {
+    write_records("", "'{}'::text[]")
 }
 
-fn write_records(key: RowKey, on_conflict: &str, replaced: &str) -> String {
-    let advance = advance(key, "$1", "$2", "cardinality($3::text[])");
+fn write_records(on_conflict: &str, replaced: &str) -> String {
+    let advance = advance("$1", "$2", "cardinality($3::text[])");
     format!(
         "with journal as ({advance} returning position, closed_below, set_config('synchronous_commit', 'off', true)), \
          recorded as (insert into unanimo_promises \
@@ -234,12 +198,7 @@ fn write_records(key: RowKey, on_conflict: &str, replaced: &str) -> String {
 /// Increments the position, so that it exceeds the positions of all earlier commits. Then waits until it is durable, without a lock on the
 /// participant's row.
 pub(crate) fn sync(names: &Names, generation: u64) -> String {
-    let advance = advance(
-        names.row_key,
-        &literal(&names.owner()),
-        &generation.to_string(),
-        "1",
-    );
+    let advance = advance(&literal(&names.owner()), &generation.to_string(), "1");
     format!(
         "begin; set local synchronous_commit = off; {advance} returning position; commit; {}",
         *WAIT_FOR_DISK

@@ -11,7 +11,6 @@ use super::{Reservation, Reservations};
 use crate::connections::driver::Driver;
 use crate::connections::sql::TokioPostgres;
 use crate::database::Database;
-use crate::hold_table;
 
 /// Holds of a service's customers, which reserve resources before an order. Clones share their connections.
 ///
@@ -67,9 +66,7 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
     pub async fn holds(&self) -> Result<Holds<R, D>, ResourceError> {
         let expiry = self.database.hold_expiry();
         let start = async {
-            self.database
-                .start_holding(hold_table::TABLE, hold_table::CREATE)
-                .await?;
+            self.database.start_holding().await?;
             let (database, service) = (Arc::downgrade(&self.database), Arc::clone(&self.service));
             let search = move |database| {
                 reservations::release_expired(Self {

@@ -415,7 +415,7 @@ async fn with_a_data_folder_a_malformed_reservation_needs_no_connection() {
 }
 
 #[tokio::test]
-async fn a_journal_without_buckets_keeps_working() {
+async fn a_journal_without_buckets_is_migrated() {
     let world = World::new("unbucketed").await;
     let create = "create table unanimo_participants (participant text collate \"C\" primary key, generation bigint not null, \
                   position bigint not null, server_run bigint not null, is_confirmed boolean not null, cluster_identity text, \

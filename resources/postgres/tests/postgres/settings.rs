@@ -277,6 +277,22 @@ async fn row_level_security_without_a_policy_is_refused() {
 }
 
 #[tokio::test]
+async fn an_unlogged_table_of_the_library_is_refused() {
+    let world = World::new("unlogged_marks").await;
+    let create = format!(
+        "{}; alter table unanimo_marks set unlogged",
+        unanimo_postgres::tables()
+    );
+    world.client.batch_execute(&create).await.unwrap();
+    let error = connect_error(world.options()).await;
+    let ConnectError::Server(ServerError::Table { sql, .. }) = &error else {
+        panic!("{error}");
+    };
+    world.client.batch_execute(sql).await.unwrap();
+    world.start().await;
+}
+
+#[tokio::test]
 async fn a_schema_that_the_role_may_not_use_is_named() {
     let world = World::new("no_usage").await;
     world

@@ -70,6 +70,16 @@ impl Sql for Client {
     }
 }
 
+impl Sql for &Client {
+    fn dialect(&self) -> Dialect {
+        Dialect::Postgres
+    }
+
+    async fn execute(&mut self, statement: &'static str, values: &[Value<'_>]) -> Result<u64, BoxError> {
+        Ok(self.execute_typed(statement, &typed(values)).await?)
+    }
+}
+
 impl Sql for Transaction<'_> {
     fn dialect(&self) -> Dialect {
         Dialect::Postgres

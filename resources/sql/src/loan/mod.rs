@@ -28,6 +28,7 @@ use crate::check::ServerCheck;
 use crate::database::{Connection, Database, Step};
 use crate::database_pool::{LoginError, TIMEOUT, check_standbys, with_default_timeout};
 use crate::pool::{Dialer, Lease, Pool};
+use crate::schema::Schema;
 use crate::sql::{BoxError, Dialect, Sql as _, Value};
 
 /// The name of the guard. The server's error names it if it is missing.
@@ -126,11 +127,21 @@ impl<D: Database> Lender<D> {
     /// A pool of at most `size` connections. The server ends a loan that is idle for `timeout`, which releases the locks of a dead or paused
     /// process. `timeout` also limits each statement, unless the service has a limit of its own.
     pub fn new(database: D, size: usize, timeout: Duration) -> Self {
+        Self::for_tables(database, size, timeout, &[])
+    }
+
+    /// As [`new`](Self::new), for a pool that lends nothing while one of these tables is unfit for use.
+    pub fn for_tables(
+        database: D,
+        size: usize,
+        timeout: Duration,
+        tables: &'static [&'static Schema],
+    ) -> Self {
         let dialer = LenderDialer {
             database,
             size,
             timeout: timeout.min(MAX_TIMEOUT),
-            check: ServerCheck::default(),
+            check: ServerCheck::with_tables(tables),
             owns_sessions: OnceCell::new(),
         };
         Self(Pool::new(dialer, size))

@@ -1,5 +1,6 @@
 //! The errors of the startup checks, each with its remedy.
 
+use crate::schema::TableError;
 use crate::wrong_setting::{WrongSetting, join_settings};
 use thiserror::Error;
 use unanimo_core::error_chain;
@@ -23,10 +24,8 @@ pub enum ServerError {
         /// The SQL that grants it.
         sql: String,
     },
-    /// The user may neither create nor use a table of this crate.
-    #[error(
-        "the database user {user} may not create or use the table {table}: {reason}. Run as an administrator:\n{sql}"
-    )]
+    /// An administrator has to create or change a table, or to grant privileges on it.
+    #[error("{}", TableError::NeedsAdministrator { table, role: user.clone(), reason: reason.clone(), sql: sql.clone() })]
     Table {
         /// The name of the table that is missing or inaccessible.
         table: &'static str,
@@ -37,18 +36,33 @@ pub enum ServerError {
         /// The SQL that creates the table and grants the privileges, and does the same for the participant's other unusable tables.
         sql: String,
     },
+    /// A table is too new, partitioned, or lacks its key.
+    #[error(transparent)]
+    Migration(TableError),
     /// The check itself failed.
     #[error("cannot check the server's settings: {}", error_chain(.0))]
     Query(#[from] mysql_async::Error),
 }
 
-impl ServerError {
-    /// The SQL with which an administrator can resolve this error.
-    #[doc(hidden)]
-    pub fn admin_sql(&mut self) -> Option<&mut String> {
-        match self {
-            Self::Table { sql, .. } => Some(sql),
-            _ => None,
+impl From<TableError> for ServerError {
+    fn from(error: TableError) -> Self {
+        match error {
+            TableError::NeedsAdministrator {
+                table,
+                role,
+                reason,
+                sql,
+            } => Self::Table {
+                table,
+                user: role,
+                reason,
+                sql,
+            },
+            TableError::Query(error) => match error.downcast() {
+                Ok(error) => Self::Query(*error),
+                Err(error) => Self::Migration(TableError::Query(error)),
+            },
+            other => Self::Migration(other),
         }
     }
 }

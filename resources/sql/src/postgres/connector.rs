@@ -9,7 +9,6 @@ use super::driver::create_driver;
 use super::replication::Replication;
 use super::server_error::ServerError;
 use super::sql::{Sql, TokioPostgres};
-use super::tables::create;
 use super::target::{ConnectionError, Target, connect_to_any};
 use super::tls::TlsError;
 
@@ -74,15 +73,5 @@ impl Connector {
             Replication::connect(&self.target.for_host(host).await, tls).await
         })
         .await
-    }
-
-    /// Creates a table if it is missing, and checks that the role may use it.
-    pub async fn create_table(
-        &self,
-        sql: &Sql,
-        table: &'static str,
-        statements: &str,
-    ) -> Result<(), ServerError> {
-        create(&sql.connection, table, statements).await
     }
 }

@@ -17,6 +17,5 @@ pub mod replication;
 mod server_certificate;
 pub mod server_error;
 pub mod sql;
-pub mod tables;
 pub mod target;
 pub mod tls;

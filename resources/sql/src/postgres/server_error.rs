@@ -1,5 +1,6 @@
 //! The errors of the startup checks, each with its remedy.
 
+use crate::schema::TableError;
 use crate::wrong_setting::{WrongSetting, join_settings};
 use thiserror::Error;
 use unanimo_core::error_chain;
@@ -10,10 +11,8 @@ pub enum ServerError {
     /// Some settings have to change.
     #[error("unsupported server settings: {}", join_settings(.0))]
     Settings(Vec<WrongSetting>),
-    /// The role cannot create a missing table, or lacks privileges on an existing one.
-    #[error(
-        "the database role {role} may not create or use the table {table}: {reason}. Run as the owner of the schema or table:\n{sql}"
-    )]
+    /// An administrator has to create or change a table, or to grant privileges on it.
+    #[error("{}", TableError::NeedsAdministrator { table, role: role.clone(), reason: reason.clone(), sql: sql.clone() })]
     Table {
         /// The name of the table that is missing or inaccessible.
         table: &'static str,
@@ -25,19 +24,13 @@ pub enum ServerError {
         sql: String,
     },
     /// A table of the participant is partitioned, or has child tables.
-    #[error(
-        "the table {table} is partitioned or has child tables, which a participant does not support. Copy its rows \
-         into a plain table of this name"
-    )]
+    #[error("{}", TableError::Partitioned { table })]
     Partitioned {
         /// The name of the table to replace with a plain one.
         table: &'static str,
     },
     /// A table of the participant lacks its primary key, and would accept duplicates.
-    #[error(
-        "the table {table} has no primary key. If a dump is being restored, wait until that is complete. Otherwise add the key of this \
-         definition:\n{definition}"
-    )]
+    #[error("{}", TableError::WithoutPrimaryKey { table, definition: definition.clone() })]
     WithoutPrimaryKey {
         /// The name of the table.
         table: &'static str,
@@ -45,16 +38,16 @@ pub enum ServerError {
         definition: String,
     },
     /// The role has no schema for the tables of this crate.
-    #[error(
-        "the database role {role} has no usable schema in its search_path ({search_path}). Create the schema, or run `grant usage on \
-         schema SCHEMA to {role}`"
-    )]
+    #[error("{}", TableError::NoSchema { role: role.clone(), search_path: search_path.clone() })]
     Schema {
         /// The database role, quoted.
         role: String,
         /// The connection's `search_path`.
         search_path: String,
     },
+    /// The tables cannot be migrated, or are too new.
+    #[error(transparent)]
+    Migration(TableError),
     /// The server does not report its position in the WAL.
     #[error(
         "cannot read the server's WAL timeline ({}). A participant with a data folder needs it to detect a failover. Allow the role to \
@@ -67,13 +60,30 @@ pub enum ServerError {
     Query(#[from] tokio_postgres::Error),
 }
 
-impl ServerError {
-    /// The SQL with which an administrator can resolve this error.
-    #[doc(hidden)]
-    pub fn admin_sql(&mut self) -> Option<&mut String> {
-        match self {
-            Self::Table { sql, .. } => Some(sql),
-            _ => None,
+impl From<TableError> for ServerError {
+    fn from(error: TableError) -> Self {
+        match error {
+            TableError::NeedsAdministrator {
+                table,
+                role,
+                reason,
+                sql,
+            } => Self::Table {
+                table,
+                role,
+                reason,
+                sql,
+            },
+            TableError::Partitioned { table } => Self::Partitioned { table },
+            TableError::WithoutPrimaryKey { table, definition } => {
+                Self::WithoutPrimaryKey { table, definition }
+            }
+            TableError::NoSchema { role, search_path } => Self::Schema { role, search_path },
+            TableError::Query(error) => match error.downcast() {
+                Ok(error) => Self::Query(*error),
+                Err(error) => Self::Migration(TableError::Query(error)),
+            },
+            TableError::Newer { .. } | TableError::InUse { .. } => Self::Migration(error),
         }
     }
 }

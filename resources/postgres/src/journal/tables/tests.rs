@@ -3,18 +3,18 @@
 use local_processes::PostgresServer;
 use tokio_postgres::{Client, NoTls, SimpleQueryMessage};
 use unanimo_core::{RequestHash, Timestamp};
+use unanimo_sql::Dialect;
+use unanimo_sql::schema::JOURNAL;
 
 use super::*;
 use crate::journal::lookups;
 use crate::reservation_table;
-use crate::row_key::ADD_BUCKETS;
 
 fn names() -> Names {
     Names {
         cluster: "shop".parse().unwrap(),
         participant: "orders".parse().unwrap(),
         incarnation: Incarnation::SHARED,
-        row_key: RowKey::NameAndBucket,
     }
 }
 
@@ -26,6 +26,7 @@ async fn start(folder: &tempfile::TempDir) -> (PostgresServer, Client) {
     let settings = [("max_prepared_transactions", "2"), ("autovacuum", "off")];
     let server = PostgresServer::start(&folder.path().join("server"), &settings).unwrap();
     let client = connect(&server).await;
+    client.batch_execute(&crate::tables()).await.unwrap();
     (server, client)
 }
 
@@ -42,10 +43,10 @@ async fn prepare(client: &Client, identifier: &str) {
     client.batch_execute(&prepare).await.unwrap();
 }
 
-/// Creates a table whose rows are all dead. A prepared transaction must exist, or the vacuum removes them.
-async fn add_dead_rows(client: &Client, create: &str, table: &str, values: &str) {
+/// Fills a table with dead rows. A prepared transaction must exist, or the vacuum removes them.
+async fn add_dead_rows(client: &Client, table: &str, values: &str) {
     let fill = format!(
-        "{create}; insert into {table} select 'shop/orders', lpad(to_hex(number), 32, '0')::uuid, {values} \
+        "insert into {table} select 'shop/orders', lpad(to_hex(number), 32, '0')::uuid, {values} \
          from generate_series(1, 20000) number; delete from {table}"
     );
     client.batch_execute(&fill).await.unwrap();
@@ -81,12 +82,12 @@ async fn batch_statements_skip_dead_rows() {
     let folder = tempfile::tempdir().unwrap();
     let (_server, client) = start(&folder).await;
     prepare(&client, "old").await;
-    for (create, table, values) in [
-        (PROMISES, "unanimo_promises", "0, ''"),
-        (marks::CREATE, marks::TABLE, "''"),
-        (reservation_table::CREATE, reservation_table::TABLE, "'', now()"),
+    for (table, values) in [
+        ("unanimo_promises", "0, ''"),
+        (marks::TABLE, "''"),
+        (reservation_table::TABLE, "'', now()"),
     ] {
-        add_dead_rows(&client, create, table, values).await;
+        add_dead_rows(&client, table, values).await;
     }
     let (names, batch) = (names(), [2, 3, 1].map(transaction));
     for statements in [
@@ -131,8 +132,6 @@ async fn marks_are_kept_on_a_server_that_lacks_the_watermark() {
     let (_server, client) = start(&folder).await;
     let (names, below) = (names(), transaction(2));
     for statements in [
-        PARTICIPANTS,
-        marks::CREATE,
         &begin_generation(&names, None),
         &marks::settle(&names, transaction(1), RequestHash::NONE),
     ] {
@@ -154,7 +153,7 @@ async fn the_orphan_check_skips_dead_rows_and_reports_malformed_identifiers() {
     for orphan in &orphans {
         prepare(&client, orphan).await;
     }
-    add_dead_rows(&client, PROMISES, "unanimo_promises", "0, ''").await;
+    add_dead_rows(&client, "unanimo_promises", "0, ''").await;
     let check = unrecorded(&names, Duration::ZERO);
     assert_reads_few_buffers(&client, &check).await;
     let mut found = first_column(&client, &check).await;
@@ -162,10 +161,9 @@ async fn the_orphan_check_skips_dead_rows_and_reports_malformed_identifiers() {
     assert_eq!(found, orphans);
 }
 
-/// Creates the missing tables, and returns the first generation, which is confirmed.
+/// Returns the first generation, which is confirmed.
 async fn start_journal(client: &Client, names: &Names) -> u64 {
-    let (marks, begin) = (marks::CREATE, begin_generation(names, None));
-    let begin = format!("{PARTICIPANTS}; {PROCESSES}; {PROMISES}; {marks}; {begin} returning generation");
+    let begin = format!("{} returning generation", begin_generation(names, None));
     let generation = first_column(client, &begin).await.pop().unwrap().parse().unwrap();
     client
         .batch_execute(&confirm(names, generation, None))
@@ -176,12 +174,7 @@ async fn start_journal(client: &Client, names: &Names) -> u64 {
 
 /// Advances the position one by one, in a single SQL transaction.
 fn advance_by(names: &Names, generation: u64, count: u32) -> String {
-    let advance = advance(
-        names.row_key,
-        &literal(&names.owner()),
-        &generation.to_string(),
-        "1",
-    );
+    let advance = advance(&literal(&names.owner()), &generation.to_string(), "1");
     format!("do $$ begin for step in 1..{count} loop {advance}; end loop; end $$")
 }
 
@@ -190,7 +183,6 @@ async fn statements_skip_the_old_versions_of_the_participants_row() {
     let folder = tempfile::tempdir().unwrap();
     let (_server, client) = start(&folder).await;
     let (names, tx) = (names(), transaction(1));
-    client.batch_execute(PARTICIPANTS).await.unwrap();
     client.batch_execute(&claim_kind(&names, "kind")).await.unwrap();
     let generation = start_journal(&client, &names).await;
     client.batch_execute(&WAIT_FOR_DISK).await.unwrap();
@@ -231,28 +223,23 @@ async fn statements_skip_the_old_versions_of_the_participants_row() {
 async fn processes_with_and_without_buckets_share_one_row_after_the_upgrade() {
     let folder = tempfile::tempdir().unwrap();
     let (_server, client) = start(&folder).await;
-    let (restarted, running) = (
-        names(),
-        Names {
-            row_key: RowKey::Name,
-            ..names()
-        },
-    );
-    let create = format!(
-        "{PARTICIPANTS}; alter table unanimo_participants drop bucket, add primary key (participant)"
-    );
-    client.batch_execute(&create).await.unwrap();
-    let generation = start_journal(&client, &running).await;
+    let names = names();
+    let older = "alter table unanimo_participants drop bucket, add primary key (participant)";
+    let generation = start_journal(&client, &names).await;
+    client.batch_execute(older).await.unwrap();
+    // A process of the previous release that has started on the table without buckets.
+    let running =
+        "update unanimo_participants set position = position + 300 where participant = 'shop/orders'";
     for statements in [
-        advance_by(&running, generation, 300),
-        ADD_BUCKETS.to_owned(),
-        advance_by(&restarted, generation, 300),
-        advance_by(&running, generation, 300),
+        running,
+        &JOURNAL.script(Dialect::Postgres),
+        &advance_by(&names, generation, 300),
+        running,
         // A suspended process has found no row, and resumes.
-        begin_generation(&restarted, None),
-        advance_by(&restarted, generation, 300),
+        &begin_generation(&names, None),
+        &advance_by(&names, generation, 300),
     ] {
-        client.batch_execute(&statements).await.unwrap();
+        client.batch_execute(statements).await.unwrap();
     }
     assert_eq!(
         first_column(&client, "select position from unanimo_participants").await,
@@ -264,7 +251,6 @@ async fn processes_with_and_without_buckets_share_one_row_after_the_upgrade() {
 async fn concurrent_first_generations_insert_one_row() {
     let folder = tempfile::tempdir().unwrap();
     let (server, first) = start(&folder).await;
-    first.batch_execute(PARTICIPANTS).await.unwrap();
     let begin = begin_generation(&names(), None);
     // The second process cannot see the row until it has left the first bucket.
     let uncommitted = format!("begin; {begin}; update unanimo_participants set bucket = 1");
