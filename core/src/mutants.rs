@@ -88,7 +88,7 @@ pub fn plant(mutant: Mutant) {
 
 impl Mutant {
     /// All M mutants, in numerical order.
-    pub const ALL: [Self; 40] = [
+    pub const ALL: [Self; 42] = [
         Self::M1,
         Self::M2,
         Self::M3,

@@ -221,7 +221,7 @@ mod tests {
     }
 
     /// Each call with the roles that may make it. `~` stands for `Access::Own`.
-    const CALLERS: [(Call, &str); 31] = [
+    const CALLERS: [(Call, &str); 32] = [
         (Call::Submit, "~client"),
         (Call::Begin, "client"),
         (Call::Commit, "~client"),
