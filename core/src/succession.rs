@@ -99,10 +99,9 @@ impl Succession {
             return Ok(());
         }
         let find = |wanted| probes.iter().position(|probe| *probe == wanted);
-        let obstacle = match (
-            find(ProbeResult::Writes(self.registered)),
-            find(ProbeResult::Silent),
-        ) {
+        // A registered process that has just restarted has a higher generation, which it is about to register.
+        let is_rival = |probe: &ProbeResult| matches!(*probe, ProbeResult::Writes(one) if one >= self.registered && one != offered);
+        let obstacle = match (probes.iter().position(is_rival), find(ProbeResult::Silent)) {
             (Some(running), _) => {
                 self.patience_until = now + SILENT_AFTER_ANSWER;
                 Obstacle::Running(running)
@@ -141,6 +140,7 @@ mod tests {
             (&[Unfit, Writes(OLD)], 99, Err(Obstacle::Running(1))),
             (&[Writes(NEW), Writes(OLD)], 0, Err(Obstacle::Running(1))),
             (&[Writes(NEW), Silent], 0, Ok(())),
+            (&[Writes(Generation(3))], 99, Err(Obstacle::Running(0))),
             (&[Unfit, Silent], 4, Err(Obstacle::Silent(1))),
             (&[Unfit, Silent], 5, Ok(())),
         ] {

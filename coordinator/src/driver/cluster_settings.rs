@@ -42,7 +42,8 @@ const WITHOUT_OWNERSHIP: &str = "clients that choose the same idempotency key sh
 const WITHOUT_RECOVERY: &str = "the participants of a lost cluster cannot be accepted";
 
 /// The limitations of a cluster below [`Level::APPLIED`].
-const WITHOUT_APPLIED: &str = "a read right after a commit may miss its effects";
+const WITHOUT_APPLIED: &str = "a read right after a commit may miss its effects; a repeated interactive call may take effect twice; \
+    a key may run again after a restore or under another name; a copy of a participant may replace the running one";
 
 /// Why a setting of the cluster was not changed.
 #[derive(Clone, Debug, Error)]

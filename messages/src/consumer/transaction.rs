@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use unanimo_sql::loan::{Isolation, Lender};
+use unanimo_sql::loan::{Isolation, Lender, LoanError};
 use unanimo_sql::redact::redacted_chain;
 use unanimo_sql::{BoxError, Database, Dialect, with_default_timeout};
 
@@ -67,7 +67,11 @@ impl<D: Database> Transactions<D> {
                 let may_have_committed = loan.dialect() == Dialect::MariaDb;
                 drop(loan);
                 // The server cannot refuse a handler's commit. A retry would find the mark, and acknowledge half of the effects.
-                if may_have_committed && matches!(with_default_timeout(self.is_marked(&mark)).await, Ok(true))
+                let has_ended = matches!(error.downcast_ref(), Some(LoanError::Ended));
+                if may_have_committed
+                    && with_default_timeout(self.is_marked(&mark))
+                        .await
+                        .unwrap_or(has_ended)
                 {
                     return Err(
                         PermanentError(format!("{PARTLY_COMMITTED}: {}", redacted_chain(&*error))).into(),

@@ -54,9 +54,9 @@ impl Inbox {
             }
             Ok((_, Decision::Commit)) => return Ok(Decision::Commit),
             // The operations differ from those of an earlier attempt with this key: the service was upgraded, or the mark has a different
-            // offset.
+            // offset. Or a restored cluster refuses the key; the mark alone keeps the effects from being repeated.
             Err(SubmitError::Refused {
-                reason: ErrorReason::RequestMismatch,
+                reason: ErrorReason::RequestMismatch | ErrorReason::WrongCluster,
                 ..
             }) => None,
             Err(error) => return Err(error.into()),

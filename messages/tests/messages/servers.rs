@@ -37,6 +37,7 @@ static MARIADB: LazyLock<Mutex<MariaDbServer>> = LazyLock::new(|| {
 });
 
 /// A table of MariaDB or MySQL whose column `seq` counts from 1 to `last`.
+#[allow(dead_code, reason = "other crates share this module")]
 pub(crate) fn numbers(last: usize) -> String {
     format!(
         "json_table(concat('[', repeat('0,', {last} - 1), '0]'), '$[*]' columns (seq for ordinality)) numbers"

@@ -29,7 +29,9 @@ pub fn postgres_message<'a>(state: &str, message: &'a str) -> Cow<'a, str> {
 /// A message of MariaDB or MySQL with this `SQLSTATE`, without data.
 pub fn mariadb_message<'a>(state: &str, message: &'a str) -> Cow<'a, str> {
     // MySQL reports some incorrect values under the general state.
-    let quotes_value = message.contains("value: '")
+    let quotes_value = ["value: '", "no partition for value ", "', record '"]
+        .iter()
+        .any(|quote| message.contains(quote))
         || state.starts_with("22") && message.contains("value is out of range in");
     if !quotes_value {
         return redact_text(message).into();
@@ -43,7 +45,9 @@ pub fn mariadb_message<'a>(state: &str, message: &'a str) -> Cow<'a, str> {
 /// Removes PostgreSQL's details and MariaDB's duplicate entries, which can be recognised without the error's type.
 fn redact_text(text: &str) -> String {
     // The detail is the last part of the message that matters, and its data may span lines.
-    let text = text.split_once("\nDETAIL: ").map_or(text, |(message, _)| message);
+    // The second form is that of `Debug`, as in the panic of an `unwrap`.
+    let end = ["\nDETAIL: ", ", detail: Some("].map(|detail| text.find(detail));
+    let text = &text[..end.into_iter().flatten().min().unwrap_or(text.len())];
     let Some((before, rest)) = text.split_once("Duplicate entry '") else {
         return text.to_owned();
     };
@@ -98,6 +102,10 @@ mod tests {
             (
                 "(1062): Duplicate entry 'a' for key 'b@example.org' for key 'mail'",
                 "(1062): Duplicate entry for key 'mail'",
+            ),
+            (
+                "DbError { message: \"new row violates\", detail: Some(\"Failing row contains (4111).\"), hint: None }",
+                "DbError { message: \"new row violates\"",
             ),
             ("sold out", "sold out"),
         ] {

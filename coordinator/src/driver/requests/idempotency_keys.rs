@@ -1,7 +1,7 @@
 //! Requests under idempotency keys (R12).
 
 use unanimo_core::coordinator::{CommitRequest, Freshness, KeyStep, bind_key, resolve_key};
-use unanimo_core::table::{Binding, Command, CommandResult, HolderId};
+use unanimo_core::table::{Binding, Command, CommandResult, HolderId, Level};
 use unanimo_core::{ClientId, Decision, IdempotencyKey, Request, TransactionId};
 
 use crate::driver::transaction_usage::InFlightSlot;
@@ -35,6 +35,7 @@ impl Driver {
         request: &Request,
     ) -> Result<(Binding, Option<InFlightSlot>), DriverError> {
         let shared = &self.shared;
+        let holder = holder.filter(|_| shared.level() >= Level::KEY_HOLDERS);
         let mut freshness = Freshness::Applied;
         let (binding, starts) = loop {
             shared.leader.term()?;

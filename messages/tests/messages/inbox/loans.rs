@@ -1,14 +1,15 @@
 //! The transactions that a consumer and a saga lend are safe from ordinary mistakes, and both refuse an unsafe server.
 
 use std::future::pending;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use local_processes::{MariaDbServer, PostgresServer};
 use tokio::task::block_in_place;
 use unanimo_messages::saga::{Progress, Saga, Status, Step};
 use unanimo_messages::{
-    BoxError, Connection as _, Consumer, ConsumerOptions, DeadLetters, Dialect, Event, Inbox, Message,
-    MessageHandler, Outbox, Sql as _, create_consumer_tables,
+    BoxError, Connection as _, Consumer, ConsumerOptions, Database, DeadLetters, Dialect, Event, Inbox,
+    Message, MessageHandler, Outbox, Sql as _, create_consumer_tables,
 };
 
 use super::broker::Broker;
@@ -16,7 +17,7 @@ use super::consumers::{quick, until_empty};
 use super::crashing_database::CrashingSession;
 use super::mistakes::{EFFECT, MOVES, SECRET, endings, refused_rows, serve_tenant, set_up};
 use super::sagas::{Order, Shop, wait_for};
-use super::session::Session;
+use super::session::{Service, Session};
 use super::world::{World, message, wait_until};
 use crate::log;
 use crate::servers::folder;
@@ -73,6 +74,46 @@ async fn a_consumer_acknowledges_no_message_whose_handler_has_ended_its_transact
             assert_eq!(world.integers(MOVES).await, [expected], "{:?}", ending.statements);
         }
     }
+}
+
+/// A database that refuses one login after the flag is set.
+#[derive(Clone)]
+struct RefusingOnce(Service, Arc<AtomicBool>);
+
+impl Database for RefusingOnce {
+    type Connection = Session;
+
+    async fn connect(&self) -> Result<Session, BoxError> {
+        match self.1.swap(false, Ordering::Relaxed) {
+            true => Err("too many connections".into()),
+            false => self.0.connect().await,
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stray_commit_is_set_aside_although_the_mark_cannot_be_read() {
+    let world = World::new(Dialect::MariaDb, "unread_mark").await;
+    let (broker, refuses) = (Broker::default(), Arc::new(AtomicBool::new(false)));
+    broker.send([message(1, 1)]);
+    let database = RefusingOnce(world.database.clone(), Arc::clone(&refuses));
+    let handler = async move |sql: &mut Session, _: Message| -> Result<(), BoxError> {
+        sql.run("commit").await?;
+        refuses.store(true, Ordering::Relaxed);
+        Ok(())
+    };
+    let consumer = Consumer::new(Inbox::new("loans"), broker.subscribe(), database);
+    let running = tokio::spawn(consumer.options(options()).run_in_transaction(handler, pending()));
+    until_empty(&broker).await;
+    running.abort();
+    let letters = DeadLetters::new(world.database.clone())
+        .list(0, 100)
+        .await
+        .unwrap();
+    assert!(
+        matches!(&letters[..], [letter] if letter.error.contains("partly committed")),
+        "{letters:?}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]

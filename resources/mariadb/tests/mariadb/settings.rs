@@ -101,6 +101,22 @@ async fn wrong_settings_are_reported_with_their_remedies() {
     commit(&manager, 1, redo).await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_server_that_has_become_unsafe_gets_no_new_connection() {
+    let server = start_server(&[]);
+    let world = World::at(&server.url(""), "became_unsafe").await;
+    let manager = world.xa().await;
+    world.run("set global innodb_flush_log_at_trx_commit = 2").await;
+    // Each branch keeps its connection, so the pool has to log in again.
+    for number in 1.. {
+        let operation = Script::new(&["insert into sold values ('lamp')"]).bytes();
+        match manager.prepare(transaction(number), operation).await {
+            Ok(_) => assert!(number < 10, "the server's settings are not checked"),
+            Err(error) => return assert!(error.to_string().contains("innodb_flush_log"), "{error}"),
+        }
+    }
+}
+
 /// Only MariaDB can pretend another version.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_old_server_is_refused() {

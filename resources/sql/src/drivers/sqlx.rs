@@ -96,13 +96,19 @@ macro_rules! implement {
             }
         }
 
-        /// Connections are detached from the pool, so that dropping one closes it and rolls back. They do not count towards
-        /// `max_connections`.
+        /// Each connection is a new login with the pool's options and hooks: an idle one may have the role or the schema of its last user.
+        /// It belongs to no pool, so dropping it closes it and rolls back, and it does not count towards `max_connections`.
         impl Database for $sqlx::PgPool {
             type Connection = $sqlx::PgConnection;
 
             async fn connect(&self) -> Result<$sqlx::PgConnection, BoxError> {
-                let mut connection = self.acquire().await?.detach();
+                if self.is_closed() {
+                    return Err($sqlx::Error::PoolClosed.into());
+                }
+                let options = self.options().clone().min_connections(0).max_connections(1);
+                let empty_pool = options.connect_lazy_with((*self.connect_options()).clone());
+                let mut connection = empty_pool.acquire().await?.detach();
+                empty_pool.close().await;
                 raise_count!($sqlx, connection);
                 Ok(connection)
             }

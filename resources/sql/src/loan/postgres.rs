@@ -21,10 +21,13 @@ pub const RELEASE_GUARD: &str = "close unanimo_guard";
 pub const FIRE_TRIGGERS: &str = "set constraints all immediate";
 
 /// Undoes what a borrower can leave in a session, but for prepared statements. Also resets the library's own settings.
-pub const RESET: [&str; 6] = [
+/// `synchronous_commit` stays until the transaction ends, because the borrower may have raised it for this commit.
+const RESET: [&str; 7] = [
     "reset session authorization",
     "reset role",
-    "reset all",
+    "do $$ declare level text := current_setting('synchronous_commit'); \
+     begin reset all; perform set_config('synchronous_commit', level, true); end $$",
+    "unlisten *",
     "close all",
     "discard temp",
     "select pg_advisory_unlock_all()",
@@ -35,12 +38,12 @@ const READ_ONLY_SESSION: &str = "set default_transaction_read_only = on";
 /// Shows the server's own default to [`LIMITS`], until the transaction ends.
 const SHOW_READ_ONLY: &str = "set local default_transaction_read_only to default";
 
-/// The settings that the login has made in the session, such as those of a pool's hook, as a JSON object. The role comes last, because it may
-/// not be allowed to make the others.
-const READ_SETTINGS: &str = "select json_object_agg(name, setting order by name = 'role')::text from (\
+/// The settings that the login has made in the session, such as those of a pool's hook, as a JSON object. The user and the role come last,
+/// because they may not be allowed to make the others.
+const READ_SETTINGS: &str = "select json_object_agg(name, setting order by name = 'role', name = 'session_authorization')::text from (\
      select name, setting from pg_settings where source = 'session' \
      and name not in ('transaction_isolation', 'transaction_read_only', 'transaction_deferrable') \
-     union all select 'role', current_setting('role')) settings";
+     union all select name, current_setting(name) from unnest(array['session_authorization', 'role']) name) settings";
 
 /// The settings of each loan, for the timeout `$1`. A crash must not undo a commit that was reported, so they override
 /// `synchronous_commit = off`.

@@ -17,6 +17,7 @@ use unanimo_dial::{ClientCertificate, HostAddresses, TrustCache, explain_certifi
 
 use super::baseline::Baseline;
 use super::tls::{read_identity, with_system_roots};
+use crate::check::{MARIADB_SETTINGS, refuse};
 
 /// Default timeout of a connection attempt. The operating system's default is several minutes.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -190,6 +191,10 @@ impl Target {
         settings: &str,
     ) -> Result<(Conn, Baseline, String), ConnectionError> {
         let mut connection = self.connect_with(settings).await?;
+        // After a restart or a failover the server may have other settings than at the start.
+        let unsafe_settings = timeout(self.timeout, connection.query(MARIADB_SETTINGS)).await;
+        refuse(unsafe_settings.map_err(|_| ConnectionError::TimedOut)??)
+            .map_err(|refusal| mysql_async::Error::Other(refusal.into()))?;
         let baseline = timeout(self.timeout, Baseline::record(&mut connection, settings)).await;
         let baseline = baseline.map_err(|_| ConnectionError::TimedOut)??;
         for _ in 0..LOCK_NAME_ATTEMPTS {

@@ -146,6 +146,55 @@ async fn on_sqlx_whose_hook_sets_up_the_session() {
 }
 
 #[tokio::test]
+async fn the_last_user_of_a_pools_connection_leaves_nothing_for_borrowers() {
+    let url = create(Dialect::Postgres, "used_pool").await;
+    let pool = sqlx::postgres::PgPoolOptions::new().max_connections(1);
+    let pool = pool.connect(&url).await.unwrap();
+    sqlx::Executor::execute(&pool, "set timezone = 'Europe/Lisbon'")
+        .await
+        .unwrap();
+    let session = assert_safe(pool, "used_pool").await;
+    assert!(!session.contains("Europe/Lisbon"), "{session}");
+}
+
+#[tokio::test]
+async fn the_session_user_of_a_pools_hook_is_restored() {
+    let url = create(Dialect::Postgres, "hook_user").await;
+    let admin = postgres(&url).await.connect().await.unwrap();
+    admin.batch_execute("create role hook_user").await.unwrap();
+    let pool = sqlx::postgres::PgPoolOptions::new().after_connect(|sql, _| {
+        let switching = sqlx::Executor::execute(sql, "set session authorization hook_user");
+        Box::pin(async { switching.await.map(drop) })
+    });
+    let lender = Lender::new(pool.connect(&url).await.unwrap(), 1, TIMEOUT);
+    for _ in 0..2 {
+        let mut loan = lender.begin(Isolation::Default).await.unwrap();
+        let rows = loan.lend().query("select current_user::text", &[]).await.unwrap();
+        assert_eq!(rows[0].text(0).unwrap(), "hook_user");
+        loan.commit().await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_raised_level_of_durability_holds_for_its_commit_alone() {
+    let url = create(Dialect::Postgres, "raised_level").await;
+    let lender = Lender::new(postgres(&url).await, 1, TIMEOUT);
+    for (statement, expected) in [
+        ("set synchronous_commit = remote_apply", "remote_apply"),
+        ("select 1", "on"),
+        ("set synchronous_commit = off", "on"),
+    ] {
+        let mut loan = lender.begin(Isolation::Default).await.unwrap();
+        loan.lend().batch_execute(statement).await.unwrap();
+        loan.take_back().await.unwrap();
+        let level = "select current_setting('synchronous_commit')";
+        let rows = Connection::query(loan.connection(), level, &[]).await.unwrap();
+        assert_eq!(rows[0].text(0).unwrap(), expected, "{statement}");
+        loan.commit().await.unwrap();
+    }
+}
+
+#[tokio::test]
 async fn on_sqlx08() {
     let url = create(Dialect::Postgres, "sqlx08").await;
     assert_safe(sqlx08::PgPool::connect(&url).await.unwrap(), "sqlx08").await;

@@ -19,8 +19,10 @@ pub(crate) const BODY: &str = r#"{"number": 2, "colour": "red"}"#;
 
 pub(crate) fn router<D: Connector>(database: &D) -> Router {
     let caller = Caller::new(|request| Some(request.headers.get("account")?.to_str().ok()?.to_owned()));
-    let mut options = IdempotencyOptions::default();
-    options.retention = Duration::from_secs(40 * 365 * 86_400);
+    let options = IdempotencyOptions {
+        retention: Duration::from_secs(40 * 365 * 86_400),
+        ..IdempotencyOptions::default()
+    };
     Router::new()
         .route("/orders/{item}", post(order::<D::Connection>))
         .layer(Idempotency::with_options(database.clone(), caller, options))
