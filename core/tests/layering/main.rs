@@ -31,7 +31,8 @@ const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 27] = [
     (
         "unanimo-coordinator",
         &[
-            // The tests enable a feature of their own crate.
+            // Only the tests use a client. They also enable a feature of their own crate.
+            "unanimo-client",
             "unanimo-coordinator",
             "unanimo-core",
             "unanimo-journal",
@@ -70,6 +71,7 @@ const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 27] = [
             "unanimo-coordinator",
             "unanimo-core",
             "unanimo-participant",
+            "unanimo-proto",
             "unanimo-sql",
             "unanimo-testkit",
         ],
@@ -84,6 +86,7 @@ const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 27] = [
             "unanimo-coordinator",
             "unanimo-core",
             "unanimo-participant",
+            "unanimo-proto",
             "unanimo-sql",
             "unanimo-testkit",
         ],
@@ -124,6 +127,7 @@ const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 27] = [
             "unanimo-messages-rabbitmq",
             "unanimo-messages-redis",
             "unanimo-messages-sqs",
+            "unanimo-sql",
         ],
     ),
     // The code uses only the first three; the others are for the tests and the examples of the readme.

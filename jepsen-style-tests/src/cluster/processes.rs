@@ -8,7 +8,7 @@ use std::time::Duration;
 use local_processes::{Certificates, Processes, Program, StartOptions, coordinator_arguments};
 use tokio::sync::watch;
 use tonic::transport::Channel;
-use unanimo_client::{Client, ClientError, ClientOptions};
+use unanimo_client::{AnswerWhen, Client, ClientError, ClientOptions};
 use unanimo_core::ClusterId;
 use unanimo_proto::transport::BadAddress;
 
@@ -229,7 +229,13 @@ impl Cluster {
 
     /// A client of the current nodes.
     pub fn client(&self, name: ClusterId) -> Result<Client, ClientError> {
-        let options = ClientOptions::new(name, self.addresses.coordinators());
+        self.client_with(name, AnswerWhen::Applied)
+    }
+
+    /// As [`client`](Self::client), with a choice of when a commit is answered.
+    pub fn client_with(&self, name: ClusterId, answer_when: AnswerWhen) -> Result<Client, ClientError> {
+        let mut options = ClientOptions::new(name, self.addresses.coordinators());
+        options.answer_when = answer_when;
         self.connections.client(options)
     }
 

@@ -155,6 +155,10 @@ mod tests {
                 Some(program) if package.join("tests").join(program).join("main.rs").exists() => {
                     sources(&package.join("tests").join(program))
                 }
+                Some("model") => [package.join("tests/model.rs"), package.join("tests/exhaustive")]
+                    .iter()
+                    .flat_map(|path| sources(path))
+                    .collect(),
                 Some(program) => Vec::from([package.join("tests").join(format!("{program}.rs"))]),
             };
             assert!(

@@ -113,7 +113,11 @@ impl OutboxDatabase for MariaDbDatabase {
     async fn open(&self, answered_at: &watch::Sender<Instant>) -> Result<MariaDbStore, BoxError> {
         let mut outbox = self.connect().await?;
         outbox.run(SETTINGS).await?;
-        outbox.prepare_tables().await?;
+        if let Err(error) = outbox.prepare_tables().await {
+            // A wrong setting may be the cause, and its error has the remedy.
+            setup::check_server(&mut outbox).await?;
+            return Err(error);
+        }
         let mut is_standby = false;
         while outbox.value::<Option<u32>>(LOCK).await? != Some(1) {
             if !is_standby {

@@ -145,7 +145,7 @@ mod tests {
 
         let listener = tokio::net::TcpListener::bind("127.0.0.2:0").await.unwrap();
         unanimo_dial::cache_addresses("slow.localhost", vec![([127, 0, 0, 2], 0).into()]);
-        let mut connector = TcpConnector::default();
+        let mut connector = TcpConnector::allow_plain_text(true);
         connector.keepalive.connect_timeout = std::time::Duration::from_secs(60);
         let channel = connector.channel(&format!(
             "slow.localhost:{}",

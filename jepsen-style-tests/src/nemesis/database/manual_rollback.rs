@@ -9,6 +9,7 @@ use prost::Message as _;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use tokio::time::{Instant, sleep};
+use unanimo_client::AnswerWhen;
 use unanimo_client::{Decision, Operation};
 use unanimo_core::{ClusterId, ParticipantId, RequestHash};
 use unanimo_proto::v1::CommitRequest;
@@ -211,7 +212,10 @@ fn branch(member: Member) -> Result<(ParticipantId, Operation), NemesisError> {
 /// the prepared branch back at the database server.
 async fn commit_and_roll_back(cluster: &mut Cluster, member: Member) -> Result<Tx, NemesisError> {
     let name: ClusterId = CLUSTER.parse().map_err(to_nemesis_error)?;
-    let client = cluster.client(name).map_err(to_nemesis_error)?;
+    // The default answer would wait for the commit that this fault has to precede.
+    let client = cluster
+        .client_with(name, AnswerWhen::Decided)
+        .map_err(to_nemesis_error)?;
     let deadline = Instant::now() + SUBMIT_TIMEOUT;
     loop {
         let transaction = client.new_transaction();

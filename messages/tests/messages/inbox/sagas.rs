@@ -55,6 +55,7 @@ pub(crate) struct Order {
     /// The steps that have run.
     pub(crate) log: Vec<String>,
     is_paid: bool,
+    #[serde(default)]
     rates: Vec<f64>,
 }
 

@@ -160,8 +160,6 @@ async fn the_last_user_of_a_pools_connection_leaves_nothing_for_borrowers() {
 #[tokio::test]
 async fn the_session_user_of_a_pools_hook_is_restored() {
     let url = create(Dialect::Postgres, "hook_user").await;
-    let admin = postgres(&url).await.connect().await.unwrap();
-    admin.batch_execute("create role hook_user").await.unwrap();
     let pool = sqlx::postgres::PgPoolOptions::new().after_connect(|sql, _| {
         let switching = sqlx::Executor::execute(sql, "set session authorization hook_user");
         Box::pin(async { switching.await.map(drop) })
