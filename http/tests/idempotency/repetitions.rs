@@ -9,7 +9,7 @@ use unanimo_http::{Dialect, IdempotencyOptions};
 use unanimo_messages::{Connection as _, Sql as _};
 
 use crate::guarantees::send_concurrently;
-use crate::servers::TIMEOUT;
+use crate::servers::{TIMEOUT, numbers};
 use crate::shop::{Shop, long_timeouts, order, send};
 use crate::world::World;
 
@@ -159,9 +159,13 @@ async fn concurrent_clean_ups_delete_only_old_responses_also_in_a_partitioned_ta
 #[tokio::test(flavor = "multi_thread")]
 async fn the_clean_up_deletes_old_keys_and_responses_despite_clock_skew() {
     let shop = Shop::new(World::new(Dialect::MariaDb, "clean_up").await).await;
-    let rows = "insert into unanimo_http_keys select -seq, seq, seq, 0 from seq_1_to_4000; \
-         insert into unanimo_http_responses select seq, -seq, seq, now() - interval if(seq > 1500, 2, 0) day, '' from seq_1_to_4000";
-    shop.world.run(rows).await;
+    let numbers = numbers(4000);
+    let rows = format!(
+        "insert into unanimo_http_keys select 0 - cast(seq as signed), seq, seq, 0 from {numbers}; \
+         insert into unanimo_http_responses \
+         select seq, 0 - cast(seq as signed), seq, now() - interval if(seq > 1500, 2, 0) day, '' from {numbers}"
+    );
+    shop.world.run(&rows).await;
     let layer = shop.layer(long_timeouts());
     let (one, other) = tokio::join!(layer.clean_up(), layer.clean_up());
     assert_eq!(one.unwrap() + other.unwrap(), 2500);

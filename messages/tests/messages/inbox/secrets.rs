@@ -97,19 +97,23 @@ async fn require_tls_and_password(world: &World) {
 
 /// Changes the password, and closes the connections that used the old one.
 async fn change_password(world: &World, file: &Path) {
-    let (change, cut) = match world.dialect {
-        Dialect::Postgres => (
-            "alter role secure_user password 'second'",
-            "select pg_terminate_backend(pid, 60000) from pg_stat_activity where usename = 'secure_user'",
-        ),
-        Dialect::MariaDb => (
-            "alter user secure_user@'%' identified by 'second'",
-            "kill user secure_user",
-        ),
+    let change = match world.dialect {
+        Dialect::Postgres => "alter role secure_user password 'second'",
+        Dialect::MariaDb => "alter user secure_user@'%' identified by 'second'",
     };
     world.run(change).await;
     fs::write(file, "second\n").unwrap();
-    world.run(cut).await;
+    if world.dialect == Dialect::Postgres {
+        let cut =
+            "select pg_terminate_backend(pid, 60000) from pg_stat_activity where usename = 'secure_user'";
+        return world.run(cut).await;
+    }
+    let mut admin = world.connect().await;
+    let sessions = "select cast(id as signed) from information_schema.processlist where user = 'secure_user'";
+    for session in admin.query(sessions, &[]).await.unwrap() {
+        // The session may have ended meanwhile.
+        let _ = admin.run(&format!("kill {}", session.integer(0))).await;
+    }
 }
 
 async fn send(world: &World) -> Result<(), SendError> {
