@@ -342,7 +342,7 @@ async fn log_in<C>(
     })
 }
 
-/// Runs a setup step, and times out after [`SETUP_TIMEOUT`].
+/// Runs a setup step, and times out after `SETUP_TIMEOUT`.
 pub async fn with_setup_timeout<T>(step: impl Future<Output = T>) -> Result<T, ConnectionError> {
     let within = SETUP_TIMEOUT;
     timeout(within, step)

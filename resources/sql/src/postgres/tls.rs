@@ -43,7 +43,7 @@ pub enum TlsError {
     /// A file in `sslcert` or `sslkey` cannot be used.
     #[error(transparent)]
     ClientCertificate(#[from] ClientCertificateError),
-    /// The service's driver does not implement [`Driver::with_client_certificate`](crate::Driver::with_client_certificate).
+    /// The service's driver does not implement [`Driver::with_client_certificate`](super::driver::Driver::with_client_certificate).
     #[error("the driver does not support client certificates: remove sslcert from the connection string")]
     NoClientCertificates,
     /// The certificates cannot be used.
