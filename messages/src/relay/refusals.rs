@@ -2,9 +2,9 @@
 
 use std::collections::HashMap;
 
-#[cfg(feature = "mariadb")]
 use unanimo_sql::BoxError;
 
+#[cfg(feature = "mariadb")]
 use crate::relay::mariadb::{MariaDbDatabase, MariaDbOutbox};
 use crate::relay::options::{RelayError, RelayOptions};
 #[cfg(feature = "postgres")]
