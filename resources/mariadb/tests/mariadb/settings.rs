@@ -117,6 +117,16 @@ async fn a_server_that_has_become_unsafe_gets_no_new_connection() {
     }
 }
 
+/// MySQL would also close its port.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_server_without_grant_tables_serves() {
+    let server = start_mariadb(&[("skip-grant-tables", "on")]);
+    let world = World::at(&server.url(""), "no_grants").await;
+    let manager = world.reserving().await;
+    let redo = yes(&manager, 1, take_lamp()).await;
+    commit(&manager, 1, redo).await;
+}
+
 /// Only MariaDB can pretend another version.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_old_server_is_refused() {

@@ -23,10 +23,11 @@ pub const READ_ONLY_SESSION: &str = "set session transaction read only";
 /// Begins a transaction that may write, in a read-only session.
 pub const BEGIN: &str = "start transaction read write";
 
-/// Reads the statements that select the session's present role and database. MySQL reports its roles quoted, MariaDB does not.
-pub const READ_IDENTITY: &str = "select concat('set role ', \
+/// Reads the statements that select the session's present role and database. MySQL reports its roles quoted, MariaDB does not. A
+/// server that runs with `skip-grant-tables` has no roles, and refuses to set one.
+pub const READ_IDENTITY: &str = "select if(current_user() in ('@', 'skip-grants user@skip-grants host'), 'do 0', concat('set role ', \
      /*M! if(current_role() is null, 'none', concat('`', replace(current_role(), '`', '``'), '`')) */ \
-     /*!80000 current_role() */), \
+     /*!80000 current_role() */)), \
      concat('use `', replace(database(), '`', '``'), '`')";
 
 /// The session that each borrower finds.
