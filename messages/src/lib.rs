@@ -2,6 +2,11 @@
 //!
 //! The readme is the manual.
 
+#![allow(
+    clippy::result_large_err,
+    reason = "an unreadable message is smaller than a readable one"
+)]
+
 /// Compiles the readme's examples as doctests.
 #[cfg(doctest)]
 #[doc = include_str!("../README.md")]
@@ -10,10 +15,10 @@ struct Readme;
 #[cfg(feature = "broker")]
 pub mod broker;
 mod causes;
+mod cloud_events;
 mod consumer;
 mod dead_letters;
 mod gauge_share;
-mod headers;
 mod inbox;
 #[cfg(all(test, any(feature = "mariadb", feature = "postgres")))]
 #[allow(clippy::unwrap_used)]
@@ -24,6 +29,7 @@ mod offset;
 mod outage;
 mod outbox;
 mod publisher;
+mod raw_message;
 #[cfg(any(feature = "mariadb", feature = "postgres"))]
 mod relay;
 #[cfg(feature = "sagas")]
@@ -51,6 +57,7 @@ pub use message::Message;
 pub use offset::Offset;
 pub use outbox::{Event, MAX_CHARACTERS, MAX_PAYLOAD, Outbox, SendError};
 pub use publisher::{PublishError, Publisher};
+pub use raw_message::RawMessage;
 #[cfg(any(feature = "mariadb", feature = "postgres"))]
 pub use relay::{Refusals, RefusedMessage, Relay, RelayError, RelayOptions};
 pub use schema::{consumer_tables, create_consumer_tables};

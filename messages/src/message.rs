@@ -1,5 +1,6 @@
 //! A message, from the outbox through a broker to an inbox.
 
+use std::collections::BTreeMap;
 use std::time::SystemTime;
 
 use bytes::Bytes;
@@ -27,6 +28,31 @@ pub struct Message {
     pub transaction: Option<String>,
     /// The position of this delivery in a partition, if the subscriber stores its offsets with the effects.
     pub offset: Option<Offset>,
+    /// The media type of the payload, such as `application/json`.
+    pub content_type: Option<String>,
+    /// All further headers, by their names in lower case, such as `tracestate`. The name of a CloudEvents attribute begins with `ce-`,
+    /// whichever prefix the broker uses: `ce-dataschema`.
+    pub headers: BTreeMap<String, String>,
     /// The content, which is opaque to brokers and to this library.
     pub payload: Bytes,
+}
+
+/// A message with empty fields and the time 1970, for those who fill in only some.
+impl Default for Message {
+    fn default() -> Self {
+        Self {
+            id: String::new(),
+            source: String::new(),
+            topic: String::new(),
+            key: String::new(),
+            kind: String::new(),
+            time: SystemTime::UNIX_EPOCH,
+            trace_parent: None,
+            transaction: None,
+            offset: None,
+            content_type: None,
+            headers: BTreeMap::new(),
+            payload: Bytes::new(),
+        }
+    }
 }

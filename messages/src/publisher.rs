@@ -6,6 +6,15 @@ use crate::message::Message;
 
 /// A connection for publishing to a broker. It reconnects automatically.
 pub trait Publisher: Send + Sync + 'static {
+    /// Checks the address and the options without connecting, so that a relay with a wrong one does not start.
+    ///
+    /// # Errors
+    ///
+    /// No message could ever be published. The text has the remedy.
+    fn check(&self) -> Result<(), String> {
+        Ok(())
+    }
+
     /// Sends a message, and returns when the broker has confirmed that it is stored and has a destination. Calls run concurrently, but at
     /// most one for each key, so that the messages of a key keep their order.
     ///

@@ -1,5 +1,7 @@
 //! The interface to a broker that delivers messages.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use thiserror::Error;
 
@@ -48,7 +50,7 @@ pub struct Delivery<R> {
 }
 
 /// A message without a required attribute, from a producer with other conventions.
-#[derive(Clone, Debug, Error, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, Error, PartialEq, Eq)]
 #[error("the message is unreadable: {reason}")]
 pub struct Unreadable {
     /// Describes the missing or invalid part.
@@ -57,6 +59,10 @@ pub struct Unreadable {
     pub id: String,
     /// The topic from which it came.
     pub topic: String,
+    /// The key by which the broker has ordered it, if any.
+    pub key: Option<String>,
+    /// Its headers, named as in [`Message::headers`](Message#structfield.headers).
+    pub headers: BTreeMap<String, String>,
     /// The message's body, as it arrived.
     pub payload: Bytes,
 }

@@ -27,6 +27,11 @@
 //! Left out: the creation of topics, which is the operator's task, and Kafka's own transactions, which cannot include a service's
 //! database.
 
+#![allow(
+    clippy::result_large_err,
+    reason = "an unreadable message is smaller than a readable one"
+)]
+
 mod client;
 mod failure;
 mod member;

@@ -42,6 +42,7 @@ pub(crate) fn read(record: &ConsumerRecord) -> Result<Message, Unreadable> {
         ),
         topic: record.topic.to_string(),
         payload,
+        ..Unreadable::default()
     })
 }
 

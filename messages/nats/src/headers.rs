@@ -48,6 +48,7 @@ pub(crate) fn read(message: async_nats::Message, id: String) -> Result<Message, 
         id,
         topic: message.subject.to_string(),
         payload: message.payload,
+        ..Unreadable::default()
     })
 }
 
@@ -90,7 +91,7 @@ mod tests {
             trace_parent: None,
             transaction: Some("t1".to_owned()),
             payload: Bytes::from_static(b"{}"),
-            offset: None,
+            ..Message::default()
         }
     }
 

@@ -22,6 +22,11 @@
 //! Left out: the creation of streams, which is the operator's task, and sharing a topic between the processes of a service, which would
 //! process its messages out of order.
 
+#![allow(
+    clippy::result_large_err,
+    reason = "an unreadable message is smaller than a readable one"
+)]
+
 mod consumer;
 mod headers;
 mod options;

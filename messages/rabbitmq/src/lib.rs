@@ -21,6 +21,11 @@
 //!
 //! Left out: the declaration of exchanges and queues, which is the operator's task.
 
+#![allow(
+    clippy::result_large_err,
+    reason = "an unreadable message is smaller than a readable one"
+)]
+
 mod connection;
 mod failure;
 mod options;

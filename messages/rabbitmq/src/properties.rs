@@ -94,6 +94,7 @@ pub(crate) fn read(delivery: Delivery) -> Result<Message, Unreadable> {
         },
         topic: topic.to_owned(),
         payload,
+        ..Unreadable::default()
     })
 }
 

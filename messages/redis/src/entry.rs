@@ -116,6 +116,7 @@ impl Entry {
             id: self.id.to_string(),
             topic: topic.to_owned(),
             payload,
+            ..Unreadable::default()
         }))
     }
 }

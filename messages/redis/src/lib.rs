@@ -31,6 +31,11 @@
 //! Left out: Redis Cluster, Sentinel, and sharing a topic between the processes of a service, which would process its messages out of
 //! order.
 
+#![allow(
+    clippy::result_large_err,
+    reason = "an unreadable message is smaller than a readable one"
+)]
+
 mod entry;
 mod options;
 mod publisher;

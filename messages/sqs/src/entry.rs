@@ -102,6 +102,7 @@ pub(crate) fn read(received: Received, topic: &str) -> Result<Message, Unreadabl
         id: received.message_id.unwrap_or_default(),
         topic: topic.to_owned(),
         payload,
+        ..Unreadable::default()
     })
 }
 
@@ -165,7 +166,7 @@ mod tests {
             trace_parent: Some("00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01".to_owned()),
             transaction: Some("t1".to_owned()),
             payload: Bytes::from_static(payload),
-            offset: None,
+            ..Message::default()
         }
     }
 

@@ -21,6 +21,11 @@
 //!
 //! Left out: creating queues (the operator's task), queues of other accounts, and standard queues (they keep no order).
 
+#![allow(
+    clippy::result_large_err,
+    reason = "an unreadable message is smaller than a readable one"
+)]
+
 mod entry;
 mod key_file;
 mod options;

@@ -154,5 +154,6 @@ fn without_nul(message: Message) -> MessageResult {
         id: format!("{:?} {:?}", message.source, message.id),
         topic: message.topic,
         payload: message.payload,
+        ..Unreadable::default()
     })
 }

@@ -177,6 +177,7 @@ pub(super) fn read(row: &Row) -> (i64, MessageResult) {
             id: text(1),
             topic: text(3),
             payload,
+            ..Unreadable::default()
         }),
         None => Ok(Message {
             id: text(1),
@@ -188,7 +189,7 @@ pub(super) fn read(row: &Row) -> (i64, MessageResult) {
             trace_parent: row.text(7),
             transaction: row.text(8),
             payload,
-            offset: None,
+            ..Message::default()
         }),
     };
     (row.integer(0), message)

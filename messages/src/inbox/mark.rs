@@ -143,7 +143,7 @@ mod tests {
             trace_parent: None,
             transaction: None,
             payload: Bytes::new(),
-            offset: None,
+            ..Message::default()
         }
     }
 

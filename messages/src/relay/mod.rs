@@ -68,6 +68,9 @@ impl Relay {
     ///
     /// See [`RelayError`]. Later failures of the database are retried.
     pub async fn start<P: Publisher>(options: RelayOptions, publisher: P) -> Result<Self, RelayError> {
+        publisher
+            .check()
+            .map_err(|problem| RelayError::Broker { problem })?;
         Self::start_boxed(options, Arc::new(publisher)).await
     }
 

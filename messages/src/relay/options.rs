@@ -78,6 +78,12 @@ impl fmt::Debug for RelayOptions {
 /// The relay cannot start.
 #[derive(Debug, Error)]
 pub enum RelayError {
+    /// The broker's address or options are unusable.
+    #[error("cannot use the broker: {problem}")]
+    Broker {
+        /// The cause and its remedy.
+        problem: String,
+    },
     /// This program was compiled without the feature for the database.
     #[error(
         "this program has no relay for {database}: compile unanimo-messages with the feature `{feature}`"

@@ -449,7 +449,7 @@ impl PostgresOutbox {
             trace_parent: row.try_get(10)?,
             transaction: row.try_get(11)?,
             payload: payload.unwrap_or_default().into(),
-            offset: None,
+            ..Message::default()
         };
         Ok(OutboxRow {
             position: row.try_get(3)?,

@@ -392,7 +392,7 @@ pub(crate) mod tests {
             trace_parent: None,
             transaction: None,
             payload: Bytes::new(),
-            offset: None,
+            ..Message::default()
         };
         OutboxRow {
             position: position.parse().unwrap(),

@@ -30,7 +30,7 @@ pub(crate) fn message(topic: &str, key: &str, n: usize) -> Message {
         trace_parent: None,
         transaction: None,
         payload: n.to_string().into(),
-        offset: None,
+        ..Message::default()
     }
 }
 

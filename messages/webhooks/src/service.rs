@@ -176,7 +176,7 @@ impl ServiceState {
             trace_parent: trace_parent.map(str::to_owned),
             transaction: None,
             payload,
-            offset: None,
+            ..Message::default()
         }
     }
 }

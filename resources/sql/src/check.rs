@@ -105,7 +105,7 @@ pub fn refuse(rows: impl IntoIterator<Item = (String, String)>) -> Result<(), Un
 }
 
 /// Whether [`ACCEPT`] names this setting or table.
-pub(crate) fn is_accepted(name: &str) -> bool {
+pub fn is_accepted(name: &str) -> bool {
     is_listed(&std::env::var(ACCEPT).unwrap_or_default(), name)
 }
 

@@ -80,7 +80,7 @@ impl MariaDbOutbox {
                 trace_parent,
                 transaction,
                 payload: payload.unwrap_or_default().into(),
-                offset: None,
+                ..Message::default()
             };
             OutboxRow { position, message }
         };

@@ -196,6 +196,7 @@ async fn a_discarded_message_has_no_effect_and_frees_its_key() {
             id: "orders/7\0".to_owned(),
             topic: "discards".to_owned(),
             payload: Bytes::from_static(b"?"),
+            ..Unreadable::default()
         });
         let billing = Billing::start(&world, &broker, &is_repaired);
         wait_for_letter(&letters, 1).await;

@@ -139,6 +139,6 @@ pub(crate) fn message(number: u64, key: u64) -> Message {
         trace_parent: None,
         transaction: None,
         payload: Bytes::from_static(b"{}"),
-        offset: None,
+        ..Message::default()
     }
 }

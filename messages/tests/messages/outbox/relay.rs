@@ -57,9 +57,9 @@ async fn a_message_arrives_after_its_commit(world: TestOutbox) {
         kind: "OrderPlaced".to_owned(),
         time,
         trace_parent: Some(parent.to_owned()),
-        offset: None,
         transaction: None,
         payload: "a1".into(),
+        ..Message::default()
     };
     assert_eq!(messages[1], expected);
     assert_eq!((id.len(), &id[14..15]), (36, "7"), "{id}");

@@ -27,8 +27,8 @@ pub(crate) fn message(id: &str) -> Message {
         time: UNIX_EPOCH + Duration::from_secs(LONG_AGO),
         trace_parent: Some("00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01".to_owned()),
         transaction: Some("01890a5d-ac96-774b-bcce-b302099a8057".to_owned()),
-        offset: None,
         payload: b"\0\xff'\\\n".to_vec().into(),
+        ..Message::default()
     }
 }
 
@@ -38,6 +38,7 @@ pub(crate) fn unreadable() -> Unreadable {
         id: "position 9".to_owned(),
         topic: "orders".to_owned(),
         payload: b"\xfe".to_vec().into(),
+        ..Unreadable::default()
     }
 }
 

@@ -1,0 +1,96 @@
+//! The headers of a message at a broker: the attributes of CloudEvents 1.0 in binary mode, `traceparent` and `unanimo-transaction`.
+
+use std::time::SystemTime;
+
+use bytes::Bytes;
+use prost_types::Timestamp;
+
+use crate::message::Message;
+
+/// The version of CloudEvents.
+pub(crate) const VERSION: &str = "1.0";
+/// Begins the name of an attribute in [`Message::headers`](Message#structfield.headers).
+pub(crate) const EXTENSION: &str = "ce-";
+pub(crate) const CONTENT_TYPE: &str = "content-type";
+/// The header of W3C Trace Context.
+pub(crate) const TRACE_PARENT: &str = "traceparent";
+pub(crate) const TRANSACTION: &str = "unanimo-transaction";
+
+impl Message {
+    /// All headers of this message at a broker. `prefix` begins the names of attributes in the broker's CloudEvents binding, such as
+    /// `ce-`. The content type is the header `content-type`, which an adapter moves if its broker has a field for it.
+    pub fn headers(&self, prefix: &str) -> Vec<(String, String)> {
+        let time = Timestamp::from(self.time).to_string();
+        let attributes: [(&str, &str); 6] = [
+            ("specversion", VERSION),
+            ("id", &self.id),
+            ("source", &self.source),
+            ("type", &self.kind),
+            ("subject", &self.key),
+            ("time", &time),
+        ];
+        let attributes = attributes.map(|(name, value)| (format!("{prefix}{name}"), value.to_owned()));
+        let optional = [
+            (TRACE_PARENT, &self.trace_parent),
+            (TRANSACTION, &self.transaction),
+            (CONTENT_TYPE, &self.content_type),
+        ];
+        let optional = optional
+            .into_iter()
+            .filter_map(|(name, value)| Some((name.to_owned(), value.clone()?)));
+        let further = self
+            .headers
+            .iter()
+            .map(|(name, value)| match name.strip_prefix(EXTENSION) {
+                Some(attribute) => (format!("{prefix}{attribute}"), value.clone()),
+                None => (name.clone(), value.clone()),
+            });
+        attributes.into_iter().chain(optional).chain(further).collect()
+    }
+
+    /// Reads a message from its headers, which `header` looks up by name. A message without a subject gets its id as key, because its
+    /// order is undefined.
+    ///
+    /// # Errors
+    ///
+    /// A header is missing or invalid. The text names it.
+    pub fn from_headers(
+        prefix: &str,
+        topic: &str,
+        payload: Bytes,
+        header: impl Fn(&str) -> Option<String>,
+    ) -> Result<Self, String> {
+        let attribute = |name: &str| header(&format!("{prefix}{name}")).filter(|value| !value.is_empty());
+        let required =
+            |name: &str| attribute(name).ok_or_else(|| format!("the header {prefix}{name} is missing"));
+        if let Some(version) = attribute("specversion").filter(|version| version != VERSION) {
+            return Err(format!(
+                "{prefix}specversion is {version}, and only {VERSION} is supported"
+            ));
+        }
+        let id = required("id")?;
+        let time = match attribute("time") {
+            // The default is a constant, not the delivery time: the inbox looks up the mark under the message's day, so all deliveries must
+            // agree on that day.
+            None => SystemTime::UNIX_EPOCH,
+            Some(time) => time
+                .parse::<Timestamp>()
+                .and_then(SystemTime::try_from)
+                .map_err(|_| {
+                    format!("{prefix}time is {time}, which is not a time such as 2026-01-31T12:00:00Z")
+                })?,
+        };
+        Ok(Self {
+            source: required("source")?,
+            topic: topic.to_owned(),
+            key: attribute("subject").unwrap_or_else(|| id.clone()),
+            kind: required("type")?,
+            time,
+            trace_parent: header(TRACE_PARENT),
+            transaction: header(TRANSACTION),
+            payload,
+            id,
+            ..Self::default()
+        })
+    }
+}
