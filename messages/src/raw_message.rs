@@ -3,7 +3,7 @@
 //! Producers follow one of three conventions, which are tried in this order. A CloudEvent in *structured mode* has the content type
 //! `application/cloudevents+json`, and its attributes and data in the body. One in *binary mode*, as the relay sends it, has its attributes
 //! in headers. A *plain* message has neither, but an id in the field that its broker has for that. Anything else is [`Unreadable`], and a
-//! consumer's mapping may still read it.
+//! consumer's [mapping](crate::Consumer::map_unreadable) may still read it.
 
 use std::collections::BTreeMap;
 use std::time::SystemTime;

@@ -123,7 +123,7 @@ async fn retry_dead_letters(database: &str) -> Result<(), BoxError> {
         match letters.retry(letter.number).await {
             Err(DeadLetterError::Database(error)) => return Err(error),
             // The consumer may have handled the message meanwhile. The audit reports the remaining dead letters.
-            Ok(()) | Err(DeadLetterError::Unknown { .. } | DeadLetterError::Unreadable { .. }) => {}
+            Ok(()) | Err(DeadLetterError::Unknown { .. }) => {}
         }
     }
     Ok(())

@@ -106,7 +106,8 @@ fn remedy(letter: &Letter) -> String {
     let id = letter.id;
     match (&letter.message, letter.next_attempt, &letter.saga) {
         (Err(_), _, _) => format!(
-            "have its producer send it again in a readable form, then run `unanimo messages drop {id} --reason TEXT`"
+            "map it with Consumer::map_unreadable, then run `unanimo messages retry {id}`; or have its producer send it again in a \
+             readable form, then run `unanimo messages drop {id} --reason TEXT`"
         ),
         (Ok(_), Some(_), _) => {
             format!("nothing, the consumer retries it; `unanimo messages retry {id}` makes it retry now")

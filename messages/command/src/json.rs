@@ -69,6 +69,14 @@ pub(crate) fn details(letter: &Letter) -> LetterObject<'_> {
         object["trace_parent"] = message.trace_parent.clone().into();
         object["transaction"] = message.transaction.clone().into();
     }
+    match &letter.message {
+        Ok(message) if message.content_type.is_none() && message.headers.is_empty() => {}
+        Ok(message) => {
+            object["content_type"] = message.content_type.clone().into();
+            object["headers"] = json!(message.headers);
+        }
+        Err(unreadable) => object["headers"] = json!(unreadable.headers),
+    }
     let saga = letter.saga.as_ref().map(|saga| {
         let fields = json!({
             "step": saga.step,

@@ -3,7 +3,7 @@
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
 use krafka::{ConsumerRecord, Record};
-use unanimo_messages::{Message, Unreadable};
+use unanimo_messages::{Bytes, Message, RawMessage, Unreadable};
 
 const PREFIX: &str = "ce_";
 
@@ -22,18 +22,15 @@ pub(crate) fn write(message: &Message) -> Record {
 
 /// Parses a record written by this library, or by another producer that follows CloudEvents.
 pub(crate) fn read(record: &ConsumerRecord) -> Result<Message, Unreadable> {
-    let payload = record.value.clone().unwrap_or_default();
-    let subject = format!("{PREFIX}subject");
-    let header = |name: &str| match record.header_str(name) {
-        // Other producers may set only the record's own key.
-        None if name == subject => record.key.as_deref().map(key_text),
-        value => value.map(str::to_owned),
-    };
-    Message::from_headers(PREFIX, &record.topic, payload.clone(), header).map_err(|reason| Unreadable {
-        reason,
+    let text = |value: &Option<Bytes>| value.as_deref().map(key_text).unwrap_or_default();
+    let headers = record
+        .headers
+        .iter()
+        .map(|(name, value)| (key_text(name.as_ref()), text(value)));
+    RawMessage {
         // The id includes the fingerprint, or a new record at a reused offset would count as a duplicate of an earlier dead letter. The
         // hash may change between Rust releases, which at worst stores a redelivered record as a second dead letter.
-        id: format!(
+        position: format!(
             "{}/{}/{} {:016x}",
             record.topic,
             record.partition,
@@ -41,12 +38,15 @@ pub(crate) fn read(record: &ConsumerRecord) -> Result<Message, Unreadable> {
             fingerprint(record)
         ),
         topic: record.topic.to_string(),
-        payload,
-        ..Unreadable::default()
-    })
+        key: record.key.as_deref().map(key_text),
+        id: None,
+        headers: headers.collect(),
+        payload: record.value.clone().unwrap_or_default(),
+    }
+    .parse(PREFIX)
 }
 
-/// A record's key as an ordering key. A binary key, such as Java's `long`, is hex-encoded, because PostgreSQL's `text` cannot store NUL.
+/// A record's key, or a header, as text. A binary one, such as Java's `long`, is hex-encoded, because PostgreSQL's `text` cannot store NUL.
 fn key_text(key: &[u8]) -> String {
     match std::str::from_utf8(key) {
         Ok(text) if !text.contains('\0') => text.to_owned(),

@@ -9,7 +9,7 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use sha2::{Digest as _, Sha256};
 use unanimo_messages::broker::Failure;
-use unanimo_messages::{Mark, Message, Unreadable};
+use unanimo_messages::{Mark, Message, RawMessage, Unreadable};
 
 const PREFIX: &str = "ce-";
 const SUBJECT: &str = "ce-subject";
@@ -83,27 +83,33 @@ pub(crate) fn read(received: Received, topic: &str) -> Result<Message, Unreadabl
     let attributes = received.message_attributes.unwrap_or_default();
     let mut system = received.attributes.unwrap_or_default();
     let group = system.remove(&MessageSystemAttributeName::MessageGroupId);
-    let header = |name: &str| match attributes.get(name) {
-        Some(attribute) => text(attribute),
-        // Other producers may set only the message group. The placeholder group of keyless messages does not count as a key.
-        None if name == SUBJECT => group.clone().filter(|group| *group != accepted_id("")),
-        None => None,
-    };
+    let mut headers: HashMap<String, String> = attributes
+        .into_iter()
+        .map(|(name, attribute)| (name, text(&attribute)))
+        .collect();
+    let encoding = headers.remove(ENCODING);
+    // Our own groups may be hashes of the key. The placeholder group of keyless messages does not count as a key.
+    let is_key = |group: &String| *group != accepted_id(headers.get(SUBJECT).map_or("", String::as_str));
+    let (key, id) = (group.filter(is_key), received.message_id.unwrap_or_default());
     let body = Bytes::from(received.body.unwrap_or_default());
-    let (payload, read) = match decode(header(ENCODING).as_deref(), &body) {
-        Ok(payload) => (
-            payload.clone(),
-            Message::from_headers(PREFIX, topic, payload, header),
-        ),
-        Err(reason) => (body, Err(reason)),
-    };
-    read.map_err(|reason| Unreadable {
+    let payload = decode(encoding.as_deref(), &body).map_err(|reason| Unreadable {
         reason,
-        id: received.message_id.unwrap_or_default(),
+        id: id.clone(),
         topic: topic.to_owned(),
+        key: key.clone(),
+        headers: headers.clone().into_iter().collect(),
+        payload: body.clone(),
+    })?;
+    RawMessage {
+        position: id,
+        topic: topic.to_owned(),
+        key,
+        // The deduplication id may be a hash of the content, which two distinct messages can share.
+        id: None,
+        headers: headers.into_iter().collect(),
         payload,
-        ..Unreadable::default()
-    })
+    }
+    .parse(PREFIX)
 }
 
 fn decode(encoding: Option<&str>, body: &Bytes) -> Result<Bytes, String> {
@@ -120,11 +126,14 @@ fn decode(encoding: Option<&str>, body: &Bytes) -> Result<Bytes, String> {
     }
 }
 
-fn text(attribute: &MessageAttributeValue) -> Option<String> {
+/// An attribute as text. A binary one that is not UTF-8 is given in Base64.
+fn text(attribute: &MessageAttributeValue) -> String {
     match (&attribute.string_value, &attribute.binary_value) {
-        (Some(text), _) => Some(text.clone()),
-        (None, Some(bytes)) => String::from_utf8(bytes.as_ref().to_vec()).ok(),
-        (None, None) => None,
+        (Some(text), _) => text.clone(),
+        (None, Some(bytes)) => {
+            String::from_utf8(bytes.as_ref().to_vec()).unwrap_or_else(|_| STANDARD.encode(bytes))
+        }
+        (None, None) => String::new(),
     }
 }
 

@@ -9,7 +9,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until};
 use unanimo_sql::{BoxError, Database};
 
-use super::work::{Attempt, Work};
+use super::work::{Attempt, AttemptError, Work};
 use crate::dead_letters::{Claim, LEASE};
 use crate::message::Message;
 use crate::outage::Outage;
@@ -64,10 +64,17 @@ pub(super) async fn run_retry_loop<D: Database>(work: Arc<Work<D>>) {
 /// the key again. The attempt does not count as failed, because its effects may be committed. If they are, the next attempt finds the inbox
 /// mark.
 async fn retry<D: Database>(work: &Work<D>, mut claim: Claim) -> Result<(), BoxError> {
-    while let Some((number, Ok(message))) = work.queue.first(&claim).await? {
+    while let Some((number, stored)) = work.queue.first(&claim).await? {
+        let message = match work.map_unreadable(stored.clone()) {
+            Ok(message) => message,
+            Err(unreadable) => {
+                let error = AttemptError::Permanent(unreadable.to_string());
+                return work.queue.postpone(&claim, &work.reason(&error, 0)).await;
+            }
+        };
         match attempt(work, &mut claim, &message).await? {
             Attempt::Done => {
-                if !work.queue.finish(&mut claim, number, &message).await? {
+                if !work.queue.finish(&mut claim, number, &stored).await? {
                     break;
                 }
             }

@@ -84,7 +84,7 @@ impl<R: Send + 'static, D: Database> InFlight<R, D> {
     /// Adds a message. Its handler starts when no other message of its key is being handled.
     pub(super) fn add(&mut self, delivery: Delivery<R>) {
         let delivery = Delivery {
-            message: delivery.message.and_then(without_nul),
+            message: self.work.map_unreadable(delivery.message).and_then(without_nul),
             ..delivery
         };
         let ordering_key = ordering_key(&delivery.message);

@@ -23,7 +23,7 @@ use unanimo_sql::{BoxError, Database};
 
 use crate::inbox::Inbox;
 use crate::message::Message;
-use crate::subscriber::Subscriber;
+use crate::subscriber::{Subscriber, Unreadable};
 use background::{run_cleanup_loop, run_retry_loop};
 #[cfg(feature = "sagas")]
 pub(crate) use guard::guard;
@@ -33,7 +33,7 @@ pub use transaction::MessageHandler;
 use transaction::{MARGIN, Transactions};
 #[cfg(feature = "sagas")]
 pub(crate) use work::PermanentError;
-use work::Work;
+use work::{Mapping, Work};
 
 /// Handles the messages of a subscription: those of one key in order, and those of different keys concurrently.
 ///
@@ -61,6 +61,7 @@ pub struct Consumer<S: Subscriber, D: Database> {
     subscriber: S,
     database: D,
     options: ConsumerOptions,
+    mapping: Option<Mapping>,
 }
 
 impl<S: Subscriber, D: Database> Consumer<S, D> {
@@ -71,6 +72,7 @@ impl<S: Subscriber, D: Database> Consumer<S, D> {
             subscriber,
             database,
             options: ConsumerOptions::default(),
+            mapping: None,
         }
     }
 
@@ -80,6 +82,18 @@ impl<S: Subscriber, D: Database> Consumer<S, D> {
         options.parallel = options.parallel.clamp(1, Semaphore::MAX_PERMITS);
         options.in_flight = options.in_flight.max(1);
         Self { options, ..self }
+    }
+
+    /// Reads the messages of producers with conventions of their own. `mapping` gets each delivery that is no CloudEvent and has no id, and
+    /// each such dead letter that an operator retries. It gives all copies of a message the same source and id. If it returns `None`, the
+    /// message waits for an operator.
+    #[must_use]
+    pub fn map_unreadable(
+        mut self,
+        mapping: impl Fn(&Unreadable) -> Option<Message> + Send + Sync + 'static,
+    ) -> Self {
+        self.mapping = Some(Arc::new(mapping));
+        self
     }
 
     /// Handles each message once, in an SQL transaction that the consumer begins and commits, with the message's mark. The handler is not
@@ -99,7 +113,8 @@ impl<S: Subscriber, D: Database> Consumer<S, D> {
             handler_timeout,
         });
         let handler = move |message| async move { transactions.handle(handler, message).await };
-        let consumer = Consumer::new(self.inbox, self.subscriber, database).options(options);
+        let mut consumer = Consumer::new(self.inbox, self.subscriber, database).options(options);
+        consumer.mapping = self.mapping;
         consumer.run(handler, stop).await;
     }
 
@@ -118,7 +133,9 @@ impl<S: Subscriber, D: Database> Consumer<S, D> {
         let stop_timeout = self.options.stop_timeout;
         let handler =
             Arc::new(move |message| -> BoxFuture<'static, _> { Box::pin(handler.clone()(message)) });
-        let work = Arc::new(Work::new(self.inbox, self.database, self.options, handler));
+        let mut work = Work::new(self.inbox, self.database, self.options, handler);
+        work.mapping = self.mapping;
+        let work = Arc::new(work);
         let mut background = JoinSet::new();
         background.spawn(run_retry_loop(Arc::clone(&work)));
         background.spawn(run_cleanup_loop(Arc::clone(&work)));

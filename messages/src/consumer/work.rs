@@ -1,6 +1,7 @@
 //! Handles a message: retries it, then moves it to the dead letters.
 
 use std::error::Error as StdError;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,6 +24,7 @@ use crate::dead_letters::{MessageResult, Queue, Reason};
 use crate::inbox::{Inbox, watch_duplicates};
 use crate::message::Message;
 use crate::outage::Outage;
+use crate::subscriber::Unreadable;
 
 /// Maximum attempts in memory. Their total backoff outlasts an election or the restart of a service. After `handler_timeout`
 /// there are no further attempts in memory, because later messages of the key would use up `in_flight`.
@@ -39,6 +41,9 @@ pub(super) const PARTLY_COMMITTED: &str = "the message may be partly committed: 
 
 /// A service's handler.
 pub(super) type Handler = Arc<dyn Fn(Message) -> BoxFuture<'static, Result<(), BoxError>> + Send + Sync>;
+
+/// A service's mapping of unreadable messages.
+pub(super) type Mapping = Arc<dyn Fn(&Unreadable) -> Option<Message> + Send + Sync>;
 
 /// A handler error that a retry would make worse. The message waits for an operator immediately, even if the inbox has marked it as
 /// handled.
@@ -58,6 +63,7 @@ pub(super) struct Work<D: Database> {
     /// Notified when a message has succeeded and the in-flight limit is reached. Failing messages then make one last attempt without
     /// backoff.
     pub(super) room_needed: Notify,
+    pub(super) mapping: Option<Mapping>,
     handler: Handler,
     running: Semaphore,
     /// Rate limits for dead letters that are retried, and for those that need an operator.
@@ -125,9 +131,19 @@ impl<D: Database> Work<D> {
             room_needed: Notify::new(),
             warnings: FailureLog::default(),
             errors: FailureLog::default(),
+            mapping: None,
             handler,
             inbox,
         }
+    }
+
+    /// Offers an unreadable message to the service's mapping. It stays unreadable if the mapping panics, or gives it no id.
+    pub(super) fn map_unreadable(&self, delivered: MessageResult) -> MessageResult {
+        delivered.or_else(|unreadable| {
+            let mapped = catch_unwind(AssertUnwindSafe(|| self.mapping.as_ref()?(&unreadable)));
+            let mapped = mapped.ok().flatten().filter(|message| !message.id.is_empty());
+            mapped.ok_or(unreadable)
+        })
     }
 
     /// Handles a message, or moves it to the dead letters.

@@ -1,11 +1,13 @@
 //! A dead letter, and how its table stores messages.
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use unanimo_sql::{Row, Value};
 
 use super::tables::NEVER;
+use crate::cloud_events::CONTENT_TYPE;
 use crate::inbox::{Mark, bounded};
 use crate::message::Message;
 use crate::subscriber::Unreadable;
@@ -45,16 +47,16 @@ impl DeadLetter {
     pub(super) fn read(row: &Row) -> Self {
         let (number, message) = read(row);
         let count = |index| row.integer(index).max(0).unsigned_abs();
-        let due = row.integer(15);
+        let due = row.integer(16);
         Self {
             number,
             message,
-            consumer: row.text(11).unwrap_or_default(),
-            attempts: u32::try_from(count(12)).unwrap_or(u32::MAX),
-            error: row.text(13).unwrap_or_default(),
-            since: from_micros(row.integer(14)),
+            consumer: row.text(12).unwrap_or_default(),
+            attempts: u32::try_from(count(13)).unwrap_or(u32::MAX),
+            error: row.text(14).unwrap_or_default(),
+            since: from_micros(row.integer(15)),
             next_attempt: (due != NEVER).then(|| from_micros(due)),
-            waiting: count(16),
+            waiting: count(17),
         }
     }
 }
@@ -104,6 +106,7 @@ pub(super) struct MessageColumns<'a> {
     transaction: Option<&'a str>,
     payload: &'a [u8],
     unreadable: Option<Cow<'a, str>>,
+    headers: Option<String>,
 }
 
 impl<'a> MessageColumns<'a> {
@@ -123,20 +126,29 @@ impl<'a> MessageColumns<'a> {
                 transaction: message.transaction.as_deref(),
                 payload: &message.payload,
                 unreadable: None,
+                headers: encode_headers(&message.headers, message.content_type.as_deref()),
             },
             Err(unreadable) => Self {
-                texts: [unreadable.id.as_str(), "", &unreadable.topic, "", ""].map(storable),
+                texts: [
+                    unreadable.id.as_str(),
+                    "",
+                    &unreadable.topic,
+                    unreadable.key.as_deref().unwrap_or_default(),
+                    "",
+                ]
+                .map(storable),
                 time: 0,
                 trace_parent: None,
                 transaction: None,
                 payload: &unreadable.payload,
                 unreadable: Some(excerpt(&unreadable.reason)),
+                headers: encode_headers(&unreadable.headers, None),
             },
         }
     }
 
     /// The values, in the order of the table's columns.
-    pub(super) fn values(&self) -> [Value<'_>; 10] {
+    pub(super) fn values(&self) -> [Value<'_>; 11] {
         let [id, source, topic, key, kind] = &self.texts;
         [
             Value::Text(id),
@@ -149,8 +161,20 @@ impl<'a> MessageColumns<'a> {
             Value::OptionalText(self.transaction),
             Value::Bytes(self.payload),
             Value::OptionalText(self.unreadable.as_deref()),
+            Value::OptionalText(self.headers.as_deref()),
         ]
     }
+}
+
+/// The headers as a JSON object, which escapes NUL characters. None if there are none.
+fn encode_headers(headers: &BTreeMap<String, String>, content_type: Option<&str>) -> Option<String> {
+    let headers = headers
+        .iter()
+        .map(|(name, value)| (name.as_str(), value.as_str()));
+    let all: Vec<_> = headers
+        .chain(content_type.map(|value| (CONTENT_TYPE, value)))
+        .collect();
+    (!all.is_empty()).then(|| serde_json::Value::from_iter(all).to_string())
 }
 
 /// Replaces NUL characters, which PostgreSQL cannot store.
@@ -171,13 +195,15 @@ pub(crate) fn excerpt(error: &str) -> Cow<'_, str> {
 pub(super) fn read(row: &Row) -> (i64, MessageResult) {
     let text = |index| row.text(index).unwrap_or_default();
     let payload = row.bytes(9).unwrap_or_default();
+    let mut headers: BTreeMap<String, String> = serde_json::from_str(&text(11)).unwrap_or_default();
     let message = match row.text(10) {
         Some(reason) => Err(Unreadable {
             reason,
             id: text(1),
             topic: text(3),
+            key: Some(text(4)).filter(|key| !key.is_empty()),
+            headers,
             payload,
-            ..Unreadable::default()
         }),
         None => Ok(Message {
             id: text(1),
@@ -188,8 +214,10 @@ pub(super) fn read(row: &Row) -> (i64, MessageResult) {
             time: from_micros(row.integer(6)),
             trace_parent: row.text(7),
             transaction: row.text(8),
+            offset: None,
+            content_type: headers.remove(CONTENT_TYPE),
+            headers,
             payload,
-            ..Message::default()
         }),
     };
     (row.integer(0), message)

@@ -42,14 +42,6 @@ pub enum DeadLetterError {
         /// The requested dead letter number.
         number: i64,
     },
-    /// The message is unreadable, so every attempt would fail.
-    #[error("message {number} is unreadable ({reason}): have its producer send it again, and drop this one")]
-    Unreadable {
-        /// Identifies the dead letter for operators.
-        number: i64,
-        /// The reason that the message is unreadable.
-        reason: String,
-    },
     /// The database failed.
     #[error("the database failed: {0}")]
     Database(#[from] BoxError),
@@ -95,16 +87,13 @@ impl<D: Database> DeadLetters<D> {
     }
 
     /// Retries this message, and then the others of its key. The consumer starts within about a second, with as many attempts as for a
-    /// new message.
+    /// new message. An unreadable message is offered to the consumer's [mapping](crate::Consumer::map_unreadable).
     ///
     /// # Errors
     ///
     /// [`DeadLetterError`]
     pub async fn retry(&self, number: i64) -> Result<(), DeadLetterError> {
         let position = self.position(number).await?;
-        if let Some(reason) = position.unreadable {
-            return Err(DeadLetterError::Unreadable { number, reason });
-        }
         let values = [
             Value::Integer(micros_after(Duration::ZERO)),
             Value::Text(&position.consumer),
@@ -171,7 +160,6 @@ impl<D: Database> DeadLetters<D> {
         Ok(LetterPosition {
             consumer: row.text(0).unwrap_or_default(),
             ordering_key: row.text(1).unwrap_or_default(),
-            unreadable: row.text(2),
         })
     }
 }
@@ -219,9 +207,8 @@ pub(crate) async fn is_retry_requested(
     Ok(!sql.query(query, &key).await?.is_empty())
 }
 
-/// The queue of a dead letter, and why it is unreadable, if it is.
+/// The queue of a dead letter.
 struct LetterPosition {
     consumer: String,
     ordering_key: String,
-    unreadable: Option<String>,
 }

@@ -295,8 +295,12 @@ impl<D: Database> Queue<D> {
         &self,
         claim: &mut Claim,
         number: i64,
-        message: &Message,
+        stored: &MessageResult,
     ) -> Result<bool, BoxError> {
+        let identity = match stored {
+            Ok(message) => [&*message.id, &*message.source],
+            Err(unreadable) => [&*unreadable.id, ""],
+        };
         with_default_timeout(async {
             let mut lease = self.pool.take().await?;
             let next = micros_after(LEASE);
@@ -317,9 +321,7 @@ impl<D: Database> Queue<D> {
             let stored = sql
                 .query(tables::READ_ID.text(sql.dialect()), &[Value::Integer(number)])
                 .await?;
-            let is_same = |row: &Row| {
-                row.text(0).as_ref() == Some(&message.id) && row.text(1).as_ref() == Some(&message.source)
-            };
+            let is_same = |row: &Row| [row.text(0).as_deref(), row.text(1).as_deref()] == identity.map(Some);
             if !stored.first().is_some_and(is_same) {
                 self.extend_claim(sql, claim, Duration::ZERO).await?;
                 sql.commit().await?;

@@ -77,7 +77,7 @@ pub(super) static POSTPONE: Statement = Statement::new(
 
 pub(super) static ADD: Statement = Statement::durable(
     "insert into unanimo_dead_letters (consumer, lane, mark, id, source, topic, message_key, kind, made_at, trace_parent, transaction, \
-     payload, unreadable) values ($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13)",
+     payload, unreadable, headers) values ($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14)",
 );
 
 /// Returns a row if the message is already queued.
@@ -109,13 +109,13 @@ pub(super) static FIRST: Statement = select_first!("number");
 
 /// A message, with the columns that [`super::letter::read`] expects.
 pub(super) static READ: Statement = Statement::new(
-    "select number, id, source, topic, message_key, kind, made_at, trace_parent, transaction, payload, unreadable \
+    "select number, id, source, topic, message_key, kind, made_at, trace_parent, transaction, payload, unreadable, headers \
      from unanimo_dead_letters where number = $1",
 );
 
 /// The first message of a key, with the same columns.
 pub(super) static READ_FIRST: Statement = select_first!(
-    "number, id, source, topic, message_key, kind, made_at, trace_parent, transaction, payload, unreadable"
+    "number, id, source, topic, message_key, kind, made_at, trace_parent, transaction, payload, unreadable, headers"
 );
 
 /// The id and the source of the message with the given number.
@@ -130,7 +130,7 @@ macro_rules! select_letters {
     ($($rest:literal),+) => {
         concat!(
             "select l.number, l.id, l.source, l.topic, l.message_key, l.kind, l.made_at, l.trace_parent, l.transaction, l.payload, \
-             l.unreadable, l.consumer, k.attempts, k.error, k.since, k.due, \
+             l.unreadable, l.headers, l.consumer, k.attempts, k.error, k.since, k.due, \
              (select count(*) - 1 from unanimo_dead_letters w where w.consumer = k.consumer and w.lane = k.lane) ",
             $($rest),+
         )
@@ -163,9 +163,9 @@ pub(super) static LIST_WINDOW: Statement = Statement::per_dialect(
     list_window!("f.lane = n.lane order by f.number"),
 );
 
-/// The consumer and ordering key of a message, and why it is unreadable, if it is.
+/// The consumer and ordering key of a message.
 pub(super) static POSITION: Statement =
-    Statement::new("select consumer, lane, unreadable from unanimo_dead_letters where number = $1");
+    Statement::new("select consumer, lane from unanimo_dead_letters where number = $1");
 
 pub(super) static RETRY: Statement = Statement::new(
     "update unanimo_blocked_keys set attempts = 0, due = $1 where consumer = $2 and lane = $3",

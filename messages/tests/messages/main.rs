@@ -7,6 +7,7 @@ mod absent_standby;
 #[allow(dead_code)]
 #[path = "../../../coordinator/tests/coordinator/collector.rs"]
 mod collector;
+mod formats;
 #[allow(dead_code, reason = "the brokers' tests share this module")]
 #[path = "../brokers/guarantees.rs"]
 mod guarantees;

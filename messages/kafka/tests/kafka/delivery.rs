@@ -211,7 +211,7 @@ async fn foreign_messages_are_parsed_or_delivered_as_unreadable() {
     let unreadable = delivery.message.unwrap_err();
     assert!(unreadable.id.starts_with("foreign/0/3 "), "{}", unreadable.id);
     assert_eq!(&*unreadable.payload, &b"hello"[..]);
-    assert!(unreadable.reason.contains("ce_id"), "{unreadable}");
+    assert!(unreadable.reason.contains("has no id"), "{unreadable}");
     drop(delivery.receipt);
     assert_eq!(receive(&mut subscriber).await.message, Err(unreadable));
 }

@@ -212,7 +212,7 @@ async fn an_unreadable_message_is_delivered_as_such() {
     let delivery = receive(&mut subscriber).await;
     let unreadable = delivery.message.unwrap_err();
     assert_eq!((unreadable.id, &*unreadable.payload), (id, &b"hello"[..]));
-    assert!(unreadable.reason.contains("ce-id"), "{}", unreadable.reason);
+    assert!(unreadable.reason.contains("has no id"), "{}", unreadable.reason);
     subscriber.acknowledge(vec![delivery.receipt]).await.unwrap();
     SqsPublisher::new(options(&address))
         .publish(&message(topic, "a", 2))

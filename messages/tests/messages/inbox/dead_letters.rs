@@ -15,7 +15,7 @@ use unanimo_messages::{
 
 use super::broker::Broker;
 use super::consumers::quick;
-use super::session::Service;
+use super::session::{Service, Session};
 use super::world::{World, message, take_effect, wait_until};
 use crate::log;
 use crate::servers::TIMEOUT;
@@ -90,6 +90,8 @@ async fn a_message_that_fails_blocks_only_its_key() {
         let poison = Message {
             payload: Bytes::from_static(b"\0\xff"),
             trace_parent: Some("00-1".to_owned()),
+            content_type: Some("text/plain".to_owned()),
+            headers: [("ce-tenant".to_owned(), "Zoë\0".to_owned())].into(),
             ..message(1, 0)
         };
         broker.send([poison.clone()]);
@@ -183,6 +185,55 @@ async fn messages_with_a_nul_and_one_id_from_two_sources_are_both_stored() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_mapping_reads_new_and_stored_unreadable_messages_once() {
+    for world in World::both("mapped").await {
+        world.run("create table mapped (number bigint not null)").await;
+        let (broker, letters) = (Broker::default(), DeadLetters::new(world.database.clone()));
+        let send = |position: &str, order: &str| {
+            broker.send_unreadable(Unreadable {
+                id: position.to_owned(),
+                key: Some("ann".to_owned()),
+                headers: [("order".to_owned(), order.to_owned())].into(),
+                ..Unreadable::default()
+            });
+        };
+        let is_deployed = Arc::new(AtomicBool::new(false));
+        let knows = Arc::clone(&is_deployed);
+        let mapping = move |unreadable: &Unreadable| {
+            assert!(
+                knows.load(Ordering::Relaxed),
+                "a panic leaves the message unreadable"
+            );
+            Some(Message {
+                id: unreadable.headers["order"].clone(),
+                key: unreadable.key.clone()?,
+                ..Message::default()
+            })
+        };
+        let handler = async |sql: &mut Session, _: Message| -> Result<(), BoxError> {
+            sql.run("insert into mapped values (1)").await
+        };
+        let consumer = Consumer::new(Inbox::new("mapped"), broker.subscribe(), world.database.clone());
+        let consumer = consumer.map_unreadable(mapping);
+        let running = tokio::spawn(consumer.run_in_transaction(handler, pending()));
+        send("1", "lamp");
+        broker.until_empty().await;
+        is_deployed.store(true, Ordering::Relaxed);
+        let stored = letters.list(0, 10).await.unwrap();
+        letters.retry(stored[0].number).await.unwrap();
+        world
+            .wait_for(0, "select count(*) from unanimo_dead_letters")
+            .await;
+        assert_eq!(world.integers("select count(*) from mapped").await, [1]);
+        send("2", "lamp");
+        send("3", "sofa");
+        broker.until_empty().await;
+        assert_eq!(world.integers("select count(*) from mapped").await, [2]);
+        running.abort();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_discarded_message_has_no_effect_and_frees_its_key() {
     log::start();
     for (world, logged) in World::both("discards").await.into_iter().zip(1..) {
@@ -212,8 +263,17 @@ async fn a_discarded_message_has_no_effect_and_frees_its_key() {
             "`unanimo messages` shows it",
         ];
         assert_eq!(log::lines(&line), logged);
-        let error = letters.retry(unreadable.number).await.unwrap_err().to_string();
-        assert!(error.contains("ce-id is missing"), "{error}");
+        letters.retry(unreadable.number).await.unwrap();
+        let is_stopped = async || {
+            letters
+                .find(unreadable.number)
+                .await
+                .unwrap()
+                .unwrap()
+                .next_attempt
+                .is_none()
+        };
+        wait_until("the end of the retry", is_stopped).await;
         assert_eq!(unreadable.message.clone().unwrap_err().payload, "?");
         letters.discard(unreadable.number).await.unwrap();
         letters.discard(letter.number).await.unwrap();

@@ -82,8 +82,8 @@ pub static OUTBOX: Schema = Schema::new(
 /// The inboxes, offsets and dead letters of consumers.
 pub static CONSUMER: Schema = Schema::new(
     "consumer",
-    files!("postgres" / "consumer": "001_tables"),
-    files!("mariadb" / "consumer": "001_tables"),
+    files!("postgres" / "consumer": "001_tables", "002_headers"),
+    files!("mariadb" / "consumer": "001_tables", "002_headers"),
 );
 
 /// Sagas.

@@ -22,9 +22,11 @@ on_both_databases![
 
 const BINDING: &str = "insert into unanimo_bindings values ('shop/orders', 7, 3)";
 
+/// The one change to the released tables.
+const HEADERS: &str = "alter table unanimo_dead_letters add column headers text";
+
 fn all_versions(dialect: Dialect) -> Vec<&'static str> {
-    let all =
-        "bindings 1,branches 1,consumer 1,holds 1,http 1,journal 1,journal 2,outbox 1,reservations 1,sagas 1";
+    let all = "bindings 1,branches 1,consumer 1,consumer 2,holds 1,http 1,journal 1,journal 2,outbox 1,reservations 1,sagas 1";
     let applies = |one: &&str| dialect == Dialect::Postgres || !["journal 2", "reservations 1"].contains(one);
     all.split(',').filter(applies).collect()
 }
@@ -69,6 +71,7 @@ async fn the_printed_sql_creates_the_same_tables_and_may_run_again(dialect: Dial
 async fn a_role_that_may_not_create_tables_starts_on_the_released_ones(dialect: Dialect) {
     let mut world = World::new(dialect, "no_ddl").await;
     world.create_released_tables().await;
+    world.admin.run(HEADERS).await;
     world.grant_tables().await;
     let before = world.layout().await;
     let mut user = world.connect_as_user().await;
@@ -125,7 +128,9 @@ async fn adoption_does_not_wait_for_a_branch_in_doubt(dialect: Dialect) {
     let mut world = World::new(dialect, "in_doubt").await;
     world.create_released_tables().await;
     let tables = world.tables().await;
-    let writes = tables.iter().map(|table| format!("delete from {table};"));
+    // No branch writes dead letters.
+    let written = tables.iter().filter(|table| *table != "unanimo_dead_letters");
+    let writes = written.map(|table| format!("delete from {table};"));
     let writes = format!("{BINDING}; {}", writes.collect::<String>());
     let mut branch = world.connect().await;
     let (promise, abort) = match dialect {
@@ -247,6 +252,7 @@ async fn the_versions_are_those_of_the_schema_that_has_the_tables() {
 async fn adoption_adds_no_table_to_a_publication() {
     let mut world = World::new(Dialect::Postgres, "published").await;
     world.create_released_tables().await;
+    world.admin.run(HEADERS).await;
     world
         .admin
         .run("create publication everything for all tables")
