@@ -14,8 +14,8 @@ pub(crate) fn connect_failure(error: &Error, address: &str, user: &str) -> Failu
             "RabbitMQ at {address} refuses the virtual host ({text}): create it, or permit it with rabbitmqctl set_permissions"
         )),
         _ => Failure::Unavailable(format!(
-            "cannot connect to RabbitMQ at {address} ({error}): check the address, the certificate's issuer (cacertfile), and \
-             that the server is running"
+            "cannot connect to RabbitMQ at {address} ({error}): check the address, the certificate's issuer (cacertfile), the client's \
+             certificate if the server asks for one (certfile, keyfile), and that the server is running"
         )),
     }
 }
@@ -50,8 +50,12 @@ pub(crate) fn consume_failure(error: &Error, queue: &str) -> Failure {
         Some((AMQPErrorKind::Soft(AMQPSoftError::NOTFOUND), text)) => Failure::Unavailable(format!(
             "{text}. Check the queue's node with rabbitmqctl cluster_status"
         )),
+        // Two standbys have found the queue without a consumer at the same time.
+        Some((AMQPErrorKind::Soft(AMQPSoftError::ACCESSREFUSED), text)) if text.contains("exclusive use") => {
+            Failure::Unavailable(format!("{text}: another subscriber is active"))
+        }
         Some((AMQPErrorKind::Soft(AMQPSoftError::ACCESSREFUSED), text)) => Failure::Refused(format!(
-            "{text}. Permit reading the queue with rabbitmqctl set_permissions, and end its exclusive consumer if it has one"
+            "{text}. Permit reading the queue with rabbitmqctl set_permissions"
         )),
         _ if matches!(error.kind(), ErrorKind::ParsingError(_)) => Failure::Unavailable(format!(
             "a message in the queue {queue} has a property or header name that is not UTF-8, and blocks the queue: remove it with \
@@ -66,17 +70,15 @@ pub(crate) fn of_connection(error: &Error) -> Failure {
     Failure::Unavailable(format!("the connection or channel to RabbitMQ failed ({error})"))
 }
 
-/// Describes how to declare a queue. Without these arguments the processes of a service would share the queue and process its messages
-/// out of order, and RabbitMQ 4 would drop messages after 20 deliveries.
+/// Describes a queue that is missing although the library declares its queues.
 pub(crate) fn missing_queue(queue: &str) -> String {
     format!(
-        "there is no queue {queue}: declare it as a durable queue with x-single-active-consumer=true; in a cluster set \
-         x-queue-type=quorum, and on RabbitMQ 4 also set x-delivery-limit -1"
+        "there is no queue {queue}: it was deleted, and the next attempt declares it if the user has the permission to configure it"
     )
 }
 
 /// The server's reply, if the error contains one.
-fn reply(error: &Error) -> Option<(&AMQPErrorKind, &str)> {
+pub(crate) fn reply(error: &Error) -> Option<(&AMQPErrorKind, &str)> {
     match error.kind() {
         ErrorKind::ProtocolError(error) => Some((error.kind(), error.get_message().as_str())),
         _ => None,

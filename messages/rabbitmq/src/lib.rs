@@ -19,7 +19,8 @@
 //! # }
 //! ```
 //!
-//! Left out: the declaration of exchanges and queues, which is the operator's task.
+//! Both declare a missing queue, and refuse one that can lose or reorder messages. Left out: exchanges and bindings, which are the
+//! operator's task.
 
 #![allow(
     clippy::result_large_err,
@@ -31,6 +32,7 @@ mod failure;
 mod options;
 mod properties;
 mod publisher;
+mod queue;
 mod sockets;
 mod subscriber;
 mod target;

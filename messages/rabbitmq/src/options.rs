@@ -8,7 +8,8 @@ use std::time::Duration;
 #[derive(Clone)]
 pub struct RabbitMqOptions {
     /// `amqps://user:password@host:port/virtual-host`. The server's certificate has to be from a CA that the operating system trusts, or
-    /// from a CA in the PEM file given with `?cacertfile=/path/to/root.pem`. `amqp:` is plain text.
+    /// from a CA in the PEM file given with `?cacertfile=/path/to/root.pem`. `certfile` and `keyfile` name a client
+    /// certificate. Commas separate the hosts of a cluster. `amqp:` is plain text.
     pub url: String,
     /// Whether `amqp:` may name another machine. Default `false`.
     pub allow_plain_text: bool,

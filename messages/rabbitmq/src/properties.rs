@@ -4,34 +4,56 @@ use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hasher as _};
 use std::time::SystemTime;
 
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use lapin::BasicProperties;
 use lapin::message::Delivery;
 use lapin::types::{AMQPValue, ShortString};
 use prost_types::Timestamp;
 use unanimo_messages::broker::Failure;
-use unanimo_messages::{Message, Unreadable};
+use unanimo_messages::{Message, RawMessage, Unreadable};
 use uuid::Uuid;
 
 const PREFIX: &str = "cloudEvents:";
 /// Prefix of headers from JMS producers, whose property names cannot contain colons.
 const OTHER_PREFIX: &str = "cloudEvents_";
 
+const CONTENT_TYPE: &str = "content-type";
+/// The other headers that the library reads, beside the attributes.
+const OWN_HEADERS: [&str; 3] = [CONTENT_TYPE, "traceparent", "unanimo-transaction"];
+/// The beginnings of the names of headers that the server adds.
+const SERVER_HEADERS: [&str; 8] = [
+    "timestamp_in_ms",
+    "x-acquired-count",
+    "x-death",
+    "x-delivery-count",
+    "x-first-death-",
+    "x-last-death-",
+    "x-routed-by",
+    "x-stream-offset",
+];
+
 /// Delivery mode: the message survives a restart of the server.
 const PERSISTENT: u8 = 2;
 
-/// Bytes reserved in a header frame beyond the header names and values: for lengths, types and other properties.
+/// Bytes reserved in a header frame for the other properties.
 const OVERHEAD: usize = 1024;
+/// Bytes of each header beyond its name and value: their lengths, and its type.
+const HEADER_OVERHEAD: usize = 6;
 
 /// The properties and headers of a message. They have to fit into one frame, because the server closes the connection for a
 /// larger one.
 pub(crate) fn write(message: &Message, frame_max: usize) -> Result<BasicProperties, Failure> {
     let headers = message.headers(PREFIX);
-    let length: usize = headers.iter().map(|(name, value)| name.len() + value.len()).sum();
+    let length: usize = headers
+        .iter()
+        .map(|(name, value)| name.len() + value.len() + HEADER_OVERHEAD)
+        .sum();
     if length + OVERHEAD > frame_max {
         return Err(Failure::Refused(format!(
-            "its headers have {length} bytes, but the server's frame limit is {frame_max}: shorten the key, or raise frame_max in \
-             rabbitmq.conf"
+            "its headers have {length} bytes, but the server's frame limit is {frame_max}: shorten the key or the headers, or raise \
+             frame_max in rabbitmq.conf"
         )));
     }
     let seconds = message
@@ -39,15 +61,22 @@ pub(crate) fn write(message: &Message, frame_max: usize) -> Result<BasicProperti
         .duration_since(SystemTime::UNIX_EPOCH)
         .unwrap_or_default()
         .as_secs();
-    let headers: BTreeMap<ShortString, AMQPValue> = headers
-        .into_iter()
-        .map(|(name, value)| (name.into(), AMQPValue::LongString(value.into())))
-        .collect();
-    Ok(BasicProperties::default()
+    let mut properties = BasicProperties::default()
         .with_message_id(to_short_string("id", &message.id)?)
         .with_delivery_mode(PERSISTENT)
-        .with_timestamp(seconds)
-        .with_headers(headers.into()))
+        .with_timestamp(seconds);
+    let mut table = BTreeMap::new();
+    for (name, value) in headers {
+        if name == CONTENT_TYPE {
+            properties = properties.with_content_type(to_short_string("content type", &value)?);
+        } else {
+            table.insert(
+                to_short_string("header name", &name)?,
+                AMQPValue::LongString(value.into()),
+            );
+        }
+    }
+    Ok(properties.with_headers(table.into()))
 }
 
 /// A short string, which AMQP limits to 255 bytes.
@@ -60,7 +89,7 @@ pub(crate) fn to_short_string(what: &str, text: &str) -> Result<ShortString, Fai
     })
 }
 
-/// Parses a message written by this library, or by another producer that follows CloudEvents.
+/// Parses a CloudEvent in either mode, or a plain message with a `message-id`.
 pub(crate) fn read(delivery: Delivery) -> Result<Message, Unreadable> {
     let Delivery {
         properties,
@@ -68,33 +97,88 @@ pub(crate) fn read(delivery: Delivery) -> Result<Message, Unreadable> {
         data,
         ..
     } = delivery;
-    let payload = Bytes::from(data);
-    let header = |name: &str| {
-        let value = properties.headers().as_ref()?.inner().get(name)?;
-        match value {
-            AMQPValue::LongString(text) => String::from_utf8(text.as_bytes().to_vec()).ok(),
-            AMQPValue::Timestamp(seconds) => {
-                let seconds = i64::try_from(*seconds).ok()?;
-                Some(Timestamp { seconds, nanos: 0 }.to_string())
+    let mut raw = RawMessage {
+        topic: routing_key.to_string(),
+        id: properties.message_id().as_ref().map(ToString::to_string),
+        payload: Bytes::from(data),
+        ..RawMessage::default()
+    };
+    if let Some(content_type) = properties.content_type() {
+        raw.headers
+            .push((CONTENT_TYPE.to_owned(), content_type.to_string()));
+    }
+    let mut problem = None;
+    for (name, value) in properties.headers().iter().flat_map(|headers| headers.inner()) {
+        let name = match name.as_str().strip_prefix(OTHER_PREFIX) {
+            Some(attribute) => format!("{PREFIX}{attribute}"),
+            None => name.to_string(),
+        };
+        if *value == AMQPValue::Void || SERVER_HEADERS.iter().any(|own| name.starts_with(own)) {
+            continue;
+        }
+        match to_text(value) {
+            Some(text) => raw.headers.push((name, text)),
+            None if name.starts_with(PREFIX) || OWN_HEADERS.contains(&name.as_str()) => {
+                problem = Some(format!(
+                    "the header {name} is a table or an array, and has to be text"
+                ));
             }
-            _ => None,
+            None => {}
+        }
+    }
+    let (id, topic, payload) = (raw.id.clone(), raw.topic.clone(), raw.payload.clone());
+    let parsed = match problem {
+        None => raw.parse(PREFIX),
+        Some(reason) => {
+            let rename = |(name, value): (String, String)| {
+                (name.replacen(PREFIX, "ce-", 1).to_ascii_lowercase(), value)
+            };
+            Err(Unreadable {
+                reason,
+                topic,
+                headers: raw.headers.into_iter().map(rename).collect(),
+                payload,
+                ..Unreadable::default()
+            })
         }
     };
-    let has_other_prefix = header(&format!("{OTHER_PREFIX}id")).is_some();
-    let prefix = if has_other_prefix { OTHER_PREFIX } else { PREFIX };
-    let topic = routing_key.as_str();
-    Message::from_headers(prefix, topic, payload.clone(), header).map_err(|reason| Unreadable {
-        reason,
-        id: match properties.message_id() {
+    // AMQP has no position of a delivery. Its substitute is computed only here, because it reads the whole payload.
+    parsed.map_err(|unreadable| Unreadable {
+        id: match id {
             // Producers choose their ids independently, so the id alone would make another producer's message count as a duplicate.
-            Some(id) => format!("{id} {:016x}", hash(&payload)),
+            Some(id) => format!("{id} {:016x}", hash(&unreadable.payload)),
             // The message has no id. A hash of the content is unsuitable: another message with equal content would count as a duplicate,
             // and be lost. With a random id, the only risk is that a redelivery becomes a second dead letter.
             None => Uuid::now_v7().to_string(),
         },
-        topic: topic.to_owned(),
-        payload,
-        ..Unreadable::default()
+        ..unreadable
+    })
+}
+
+/// A value in the string encoding of CloudEvents, in which binary data is Base64. None for a table or an array.
+fn to_text(value: &AMQPValue) -> Option<String> {
+    let decode =
+        |bytes: &[u8]| str::from_utf8(bytes).map_or_else(|_| BASE64_STANDARD.encode(bytes), str::to_owned);
+    Some(match value {
+        AMQPValue::LongString(text) => decode(text.as_bytes()),
+        AMQPValue::ByteArray(bytes) => decode(bytes.as_slice()),
+        AMQPValue::ShortString(text) => text.to_string(),
+        AMQPValue::Boolean(flag) => flag.to_string(),
+        AMQPValue::ShortShortInt(number) => number.to_string(),
+        AMQPValue::ShortShortUInt(number) => number.to_string(),
+        AMQPValue::ShortInt(number) => number.to_string(),
+        AMQPValue::ShortUInt(number) => number.to_string(),
+        AMQPValue::LongInt(number) => number.to_string(),
+        AMQPValue::LongUInt(number) => number.to_string(),
+        AMQPValue::LongLongInt(number) => number.to_string(),
+        AMQPValue::Float(number) => number.to_string(),
+        AMQPValue::Double(number) => number.to_string(),
+        AMQPValue::DecimalValue(number) => format!("{}e-{}", number.value, number.scale),
+        AMQPValue::Timestamp(seconds) => match i64::try_from(*seconds) {
+            Ok(seconds) => Timestamp { seconds, nanos: 0 }.to_string(),
+            Err(_) => seconds.to_string(),
+        },
+        AMQPValue::FieldArray(_) | AMQPValue::FieldTable(_) | AMQPValue::Void => return None,
     })
 }
 

@@ -1,7 +1,7 @@
 //! Publishes messages, and waits for their confirms.
 
+use std::collections::HashMap;
 use std::pin::pin;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use lapin::options::{BasicPublishOptions, ConfirmSelectOptions};
 use lapin::types::ShortString;
 use lapin::{BasicProperties, Channel, Confirmation};
 use tokio::sync::Semaphore;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use unanimo_messages::broker::{Failure, Link, Session};
 use unanimo_messages::{Message, PublishError, Publisher};
 
@@ -18,6 +18,7 @@ use crate::connection::Connection;
 use crate::failure::{self, missing_queue};
 use crate::options::RabbitMqOptions;
 use crate::properties::{self, to_short_string};
+use crate::queue;
 use crate::target::{Target, UrlError};
 
 /// Maximum messages in flight, each on its own channel. Further ones wait.
@@ -26,7 +27,12 @@ const CHANNELS: u16 = 256;
 /// Interval at which a waiting `publish` checks whether the server has blocked the connection.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Publishes to an exchange. One connection carries up to 256 messages at a time.
+/// Wait before the first message to a new queue. With Mnesia the server keeps a declaration in a buffer for two seconds, and if it is
+/// killed in that time, it loses the queue with its confirmed messages.
+const DECLARATION_DELAY: Duration = Duration::from_secs(3);
+
+/// Publishes to an exchange. With the default exchange it declares or checks the queue of each topic first. One connection carries up to
+/// 256 messages at a time.
 pub struct RabbitMqPublisher {
     target: Target,
     exchange: String,
@@ -43,13 +49,23 @@ struct ChannelPool {
     connection: Arc<Connection>,
     idle: Arc<Mutex<Vec<Channel>>>,
     permits: Arc<Semaphore>,
-    /// Whether a channel could not be opened, so that the connection must be replaced.
-    is_broken: Arc<AtomicBool>,
+    /// The check of each topic's queue, which concurrent publishes share. It holds for this connection.
+    checks: Arc<Mutex<HashMap<String, Arc<Link<SafeQueue>>>>>,
+}
+
+/// The result of a successful check.
+#[derive(Clone)]
+struct SafeQueue;
+
+impl Session for SafeQueue {
+    fn is_open(&self) -> bool {
+        true
+    }
 }
 
 impl Session for ChannelPool {
     fn is_open(&self) -> bool {
-        self.connection.status().connected() && !self.is_broken.load(Ordering::Relaxed)
+        self.connection.is_usable()
     }
 }
 
@@ -90,6 +106,12 @@ impl RabbitMqPublisher {
 }
 
 impl Publisher for RabbitMqPublisher {
+    fn check(&self) -> Result<(), String> {
+        to_short_string("exchange", &self.exchange)
+            .map_err(|failure| format!("RabbitMQ cannot be used: {failure}"))?;
+        self.target.check()
+    }
+
     async fn publish(&self, message: &Message) -> Result<(), PublishError> {
         let connecting = self.target.connect().map_ok(ChannelPool::new);
         let pool = self
@@ -101,7 +123,22 @@ impl Publisher for RabbitMqPublisher {
         let properties = properties::write(message, usize::try_from(frame_max).unwrap_or(usize::MAX))?;
         let exchange = to_short_string("exchange", &self.exchange)?;
         let topic = to_short_string("topic", &message.topic)?;
-        let mut sending = pin!(pool.send(exchange, topic, properties, &message.payload));
+        let mut sending = pin!(async {
+            // AMQP does not show the queues behind another exchange, so only their subscribers check them.
+            if self.exchange.is_empty() {
+                let checked = pool.check_queue(&message.topic, self.target.is_cluster()).await;
+                checked.map_err(Failure::into_retryable)?;
+            }
+            let confirmation = pool.send(exchange, topic, properties, &message.payload).await?;
+            if matches!(
+                confirmation,
+                Confirmation::Ack(Some(_)) | Confirmation::Nack(Some(_))
+            ) {
+                // The queue is gone, and its successor needs a check of its own.
+                pool.checks().remove(&message.topic);
+            }
+            self.check_confirmation(&confirmation, &message.topic)
+        });
         let started = Instant::now();
         loop {
             if pool.connection.status().blocked() {
@@ -111,7 +148,7 @@ impl Publisher for RabbitMqPublisher {
                 .into());
             }
             match timeout(CHECK_INTERVAL, &mut sending).await {
-                Ok(sent) => return self.check_confirmation(&sent?, &message.topic),
+                Ok(sent) => return sent,
                 Err(_) if started.elapsed() < self.confirm_timeout => {}
                 Err(_) => {
                     let within = self.confirm_timeout;
@@ -136,8 +173,24 @@ impl ChannelPool {
             connection: Arc::new(connection),
             idle: Arc::default(),
             permits: Arc::new(Semaphore::new(channels.into())),
-            is_broken: Arc::default(),
+            checks: Arc::default(),
         }
+    }
+
+    /// Declares or checks a queue, unless it has passed on this connection.
+    async fn check_queue(&self, name: &str, is_cluster: bool) -> Result<SafeQueue, Failure> {
+        let check = Arc::clone(self.checks().entry(name.to_owned()).or_default());
+        let checking = async {
+            let permit = self.permits.acquire().await;
+            // Boxed, so that this rare step does not enlarge the future of every publish.
+            let queue = Box::pin(queue::declare(&self.connection, name, is_cluster)).await?;
+            drop(permit);
+            if queue.is_new {
+                sleep(DECLARATION_DELAY).await;
+            }
+            Ok(SafeQueue)
+        };
+        check.session(checking).await
     }
 
     /// Sends a message, and waits for its confirm. Dropping the future closes the channel.
@@ -152,10 +205,7 @@ impl ChannelPool {
         let idle = self.idle().pop();
         let channel = match idle {
             Some(channel) => channel,
-            None => self.open_channel().await.map_err(|error| {
-                self.is_broken.store(true, Ordering::Relaxed);
-                failure::of_connection(&error)
-            })?,
+            None => self.open_channel().await?,
         };
         let options = BasicPublishOptions {
             mandatory: true,
@@ -168,12 +218,15 @@ impl ChannelPool {
         Ok(confirmation)
     }
 
-    /// An error here is never the current message's fault. The client stores the error with which the server closed a channel, and
-    /// returns that error again whenever it reuses the channel's id.
-    async fn open_channel(&self) -> lapin::Result<Channel> {
-        let channel = self.connection.create_channel().await?;
-        channel.confirm_select(ConfirmSelectOptions::default()).await?;
+    async fn open_channel(&self) -> Result<Channel, Failure> {
+        let channel = self.connection.channel().await?;
+        let selected = channel.confirm_select(ConfirmSelectOptions::default()).await;
+        selected.map_err(|error| self.connection.give_up(&error))?;
         Ok(channel)
+    }
+
+    fn checks(&self) -> MutexGuard<'_, HashMap<String, Arc<Link<SafeQueue>>>> {
+        self.checks.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn idle(&self) -> MutexGuard<'_, Vec<Channel>> {

@@ -4,7 +4,8 @@
 use std::io::{self, Read, Write};
 use std::net::SocketAddr;
 use std::pin::Pin;
-use std::task::{Context, Poll};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
 use async_rs::traits::Reactor;
@@ -62,16 +63,58 @@ impl Reactor for Sockets {
     }
 }
 
+/// The first bytes from the server, with its `connection.start`. That has the server's version, which the client does not pass on.
+#[derive(Clone, Default)]
+pub(crate) struct Greeting(Arc<Mutex<Vec<u8>>>);
+
+impl Greeting {
+    /// The size limit of a frame before the connection is tuned.
+    const LENGTH: usize = 8192;
+
+    /// Zero if the server does not tell it.
+    pub(crate) fn major_version(&self) -> u32 {
+        // The field's name with its length, and the type of a long string. Four bytes with the string's length follow.
+        const FIELD: &[u8] = b"\x07versionS";
+        let bytes = self.bytes();
+        let at = bytes.windows(FIELD.len()).position(|window| window == FIELD);
+        let version = at
+            .and_then(|at| bytes.get(at + FIELD.len() + 4..))
+            .unwrap_or_default();
+        let digits = version.iter().take_while(|byte| byte.is_ascii_digit());
+        let digits: String = digits.copied().map(char::from).collect();
+        digits.parse().unwrap_or_default()
+    }
+
+    fn record(&self, read: &[u8]) {
+        let mut bytes = self.bytes();
+        let room = Self::LENGTH - bytes.len();
+        bytes.extend(read.iter().take(room));
+    }
+
+    fn bytes(&self) -> MutexGuard<'_, Vec<u8>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
 /// A socket whose reads fail once `abort` is cancelled. The error ends the client's thread, which closes the socket.
-pub(crate) fn abortable(transport: Box<dyn Transport>, abort: CancellationToken) -> Socket {
+pub(crate) fn abortable(
+    transport: Box<dyn Transport>,
+    abort: CancellationToken,
+    greeting: Greeting,
+) -> Socket {
     let aborted = Box::pin(abort.cancelled_owned());
-    let transport: Box<dyn Transport> = Box::new(AbortableTransport { transport, aborted });
+    let transport: Box<dyn Transport> = Box::new(AbortableTransport {
+        transport,
+        aborted,
+        greeting,
+    });
     transport.compat()
 }
 
 struct AbortableTransport {
     transport: Box<dyn Transport>,
     aborted: Pin<Box<WaitForCancellationFutureOwned>>,
+    greeting: Greeting,
 }
 
 impl AsyncRead for AbortableTransport {
@@ -84,7 +127,10 @@ impl AsyncRead for AbortableTransport {
             let reason = "closing the RabbitMQ connection timed out";
             return Poll::Ready(Err(io::Error::new(io::ErrorKind::ConnectionAborted, reason)));
         }
-        Pin::new(&mut self.transport).poll_read(context, buffer)
+        let before = buffer.filled().len();
+        ready!(Pin::new(&mut self.transport).poll_read(context, buffer))?;
+        self.greeting.record(&buffer.filled()[before..]);
+        Poll::Ready(Ok(()))
     }
 }
 

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use futures::{FutureExt as _, StreamExt as _};
-use lapin::Consumer;
-use lapin::options::{BasicAckOptions, BasicConsumeOptions, BasicQosOptions};
-use lapin::types::FieldTable;
+use lapin::options::{BasicAckOptions, BasicConsumeOptions, BasicQosOptions, QueueDeclareOptions};
+use lapin::types::{AMQPValue, FieldTable, ShortString};
+use lapin::{Channel, Consumer};
 use tokio::task::JoinSet;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use unanimo_messages::broker::Failure;
 use unanimo_messages::{Delivery, SubscribeError, Subscriber};
 
@@ -17,14 +17,19 @@ use crate::connection::Connection;
 use crate::failure;
 use crate::options::RabbitMqOptions;
 use crate::properties::{self, to_short_string};
+use crate::queue;
 use crate::target::{Target, UrlError};
 
 /// Interval at which a waiting subscription checks its connection, because the client may not report a connection that is lost while the
 /// subscription begins.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Consumes a queue. Without `x-single-active-consumer` several subscribers share its messages, and may process messages of one key out
-/// of order. RabbitMQ 4 drops a message of a quorum queue after 20 unacknowledged deliveries, unless `x-delivery-limit` is -1.
+/// The time that a delivery may stay unacknowledged, in milliseconds: 49 days, which every timer of Erlang can hold. At this timeout
+/// RabbitMQ 4.3 requeues only the overdue message and activates the next consumer, which then overtakes the other unacknowledged ones.
+/// Earlier versions ignore the argument, and requeue all messages at their own timeout.
+const CONSUMER_TIMEOUT: u32 = u32::MAX;
+
+/// Consumes a queue, which it declares or checks at each connection. Of several subscribers one receives, and the others stand by.
 pub struct RabbitMqSubscriber {
     target: Arc<Target>,
     queue: String,
@@ -90,10 +95,23 @@ impl Subscription {
     async fn open(target: &Target, queue: &str, prefetch: u16) -> Result<Self, Failure> {
         let name = to_short_string("queue", queue)?;
         let mut connection = target.connect().await?;
+        let declaring = queue::declare(&connection, queue, target.is_cluster());
+        let exclusive = target.with_timeout(declaring).await??.is_shared;
+        let channel = target.with_timeout(connection.channel()).await??;
+        if exclusive {
+            stand_by(target, &channel, &name).await?;
+        }
         let consume = async {
-            let channel = connection.create_channel().await?;
             channel.basic_qos(prefetch, BasicQosOptions::default()).await?;
-            let (options, arguments) = (BasicConsumeOptions::default(), FieldTable::default());
+            let options = BasicConsumeOptions {
+                exclusive,
+                ..BasicConsumeOptions::default()
+            };
+            let mut arguments = FieldTable::default();
+            arguments.insert(
+                "x-consumer-timeout".into(),
+                AMQPValue::LongLongInt(CONSUMER_TIMEOUT.into()),
+            );
             channel.basic_consume(name, "".into(), options, arguments).await
         };
         let consumer = target.with_timeout(consume).await?;
@@ -113,6 +131,27 @@ impl Subscription {
                 return next;
             }
         }
+    }
+}
+
+/// Waits until the queue has no consumer, because the server refuses an exclusive one until then.
+async fn stand_by(target: &Target, channel: &Channel, queue: &ShortString) -> Result<(), Failure> {
+    let mut is_logged = false;
+    loop {
+        let passive = QueueDeclareOptions::default().passive();
+        let asking = channel.queue_declare(queue.clone(), passive, FieldTable::default());
+        let state = target.with_timeout(asking).await?;
+        let state = state.map_err(|error| failure::consume_failure(&error, queue.as_str()))?;
+        if state.consumer_count() == 0 {
+            return Ok(());
+        }
+        if !std::mem::replace(&mut is_logged, true) {
+            tracing::info!(
+                queue = queue.as_str(),
+                "standing by while the queue has another consumer"
+            );
+        }
+        sleep(CHECK_INTERVAL).await;
     }
 }
 

@@ -1,6 +1,7 @@
-//! The address of the server, and the connection settings.
+//! The addresses of the server, and the connection settings.
 
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -14,14 +15,13 @@ use unanimo_messages::broker::{Failure, connect, is_local, password, plain_text_
 
 use crate::connection::Connection;
 use crate::options::RabbitMqOptions;
-use crate::{failure, sockets, tls};
+use crate::sockets::Greeting;
+use crate::tls::TlsFiles;
+use crate::{failure, sockets};
 
 /// Default timeouts, unless the URL has its own.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const HEARTBEAT_SECONDS: u16 = 20;
-
-/// The URL parameter for the file of trusted CA certificates, named as in RabbitMQ's own URLs.
-const ROOT_FILE: &str = "cacertfile";
 
 /// The settings of the URL that the client supports.
 const SETTINGS: [&str; 5] = [
@@ -46,7 +46,7 @@ pub enum UrlError {
     },
     /// The URL has an unknown setting. The text does not quote it, because it may be part of a password with a question mark.
     #[error(
-        "the RabbitMQ URL has an unknown setting after its question mark. The known ones are {ROOT_FILE}, {}",
+        "the RabbitMQ URL has an unknown setting after its question mark. The known ones are cacertfile, certfile, keyfile, {}",
         SETTINGS.join(", ")
     )]
     Setting,
@@ -55,87 +55,160 @@ pub enum UrlError {
     PlainText,
 }
 
-/// The server, and the settings of each connection.
+/// The nodes of the server, and the settings of each connection.
 pub(crate) struct Target {
-    uri: AMQPUri,
-    root_file: Option<PathBuf>,
+    /// At least one. They differ only in host and port.
+    nodes: Vec<AMQPUri>,
+    /// The node that is tried first: the one after that of the last connection, which may accept connections and still be of no use.
+    next: AtomicUsize,
+    tls: TlsFiles,
     password_file: Option<PathBuf>,
 }
 
 impl Target {
     pub(crate) fn new(options: &RabbitMqOptions) -> Result<Self, UrlError> {
-        let uri = options.url.parse::<AMQPUri>();
-        let mut uri = uri.map_err(|reason| UrlError::Malformed { reason })?;
-        uri.query.heartbeat.get_or_insert(HEARTBEAT_SECONDS);
-        let mut root_file = None;
+        let nodes = parse_nodes(&options.url).map_err(|reason| UrlError::Malformed { reason })?;
+        let mut tls = TlsFiles::default();
         let (_, settings) = options.url.split_once('?').unwrap_or_default();
         for setting in settings.split('&').filter(|setting| !setting.is_empty()) {
             let (name, value) = setting.split_once('=').unwrap_or((setting, ""));
-            if name == ROOT_FILE {
-                let file = percent_decode_str(value).decode_utf8_lossy();
-                root_file = Some(PathBuf::from(&*file));
-            } else if !SETTINGS.contains(&name) {
-                return Err(UrlError::Setting);
-            }
+            // The names are those of RabbitMQ's own URLs.
+            let file = match name {
+                "cacertfile" => &mut tls.roots,
+                "certfile" => &mut tls.certificate,
+                "keyfile" => &mut tls.key,
+                _ if SETTINGS.contains(&name) => continue,
+                _ => return Err(UrlError::Setting),
+            };
+            *file = Some(PathBuf::from(&*percent_decode_str(value).decode_utf8_lossy()));
         }
-        if uri.scheme == AMQPScheme::AMQP && !options.allow_plain_text && !is_local(&uri.authority.host) {
+        let is_exposed = |node: &AMQPUri| node.scheme == AMQPScheme::AMQP && !is_local(&node.authority.host);
+        if !options.allow_plain_text && nodes.iter().any(is_exposed) {
             return Err(UrlError::PlainText);
         }
         Ok(Self {
-            uri,
-            root_file,
+            nodes,
+            next: AtomicUsize::new(0),
+            tls,
             password_file: options.password_file.clone(),
         })
     }
 
-    /// Boxed, so that the client's generic IO loop is compiled here, and not again in each program that connects.
-    pub(crate) fn connect(&self) -> BoxFuture<'_, Result<Connection, Failure>> {
-        Box::pin(async { self.with_timeout(self.open()).await? })
+    /// Checks the files that the URL names, without connecting.
+    pub(crate) fn check(&self) -> Result<(), String> {
+        match self.nodes.iter().any(|node| node.scheme == AMQPScheme::AMQPS) {
+            true => self.tls.client_config().map(drop),
+            false => Ok(()),
+        }
     }
 
-    /// Runs a step of the connection setup with a timeout.
-    pub(crate) async fn with_timeout<T>(&self, step: impl Future<Output = T>) -> Result<T, Failure> {
-        let within = self.uri.query.connection_timeout().unwrap_or(CONNECT_TIMEOUT);
-        timeout(within, step).await.map_err(|_| {
-            let address = self.address();
-            Failure::Unavailable(format!(
-                "RabbitMQ connection attempt timed out after {within:?}: check the address {address}, and that the server is running"
-            ))
+    /// Whether the URL names several nodes.
+    pub(crate) fn is_cluster(&self) -> bool {
+        self.nodes.len() > 1
+    }
+
+    /// Connects to the first node that accepts. Boxed, so that the client's generic IO loop is compiled here, and not again in each program
+    /// that connects.
+    pub(crate) fn connect(&self) -> BoxFuture<'_, Result<Connection, Failure>> {
+        Box::pin(async {
+            let (first, count) = (self.next.load(Ordering::Relaxed), self.nodes.len());
+            let mut failures = Vec::new();
+            for index in (first..first + count).map(|index| index % count) {
+                let node = &self.nodes[index];
+                match with_timeout(node, self.open(node)).await {
+                    Ok(Ok(connection)) => {
+                        self.next.store(index + 1, Ordering::Relaxed);
+                        return Ok(connection);
+                    }
+                    Ok(Err(failure)) | Err(failure) => failures.push(failure),
+                }
+            }
+            let reasons: Vec<String> = failures.iter().map(Failure::to_string).collect();
+            match failures
+                .iter()
+                .all(|failure| matches!(failure, Failure::Refused(_)))
+            {
+                true => Err(Failure::Refused(reasons.join("; "))),
+                false => Err(Failure::Unavailable(reasons.join("; "))),
+            }
         })
     }
 
-    async fn open(&self) -> Result<Connection, Failure> {
-        let mut uri = self.uri.clone();
+    /// Runs a further step of the last connection's setup with a timeout.
+    pub(crate) async fn with_timeout<T>(&self, step: impl Future<Output = T>) -> Result<T, Failure> {
+        with_timeout(
+            &self.nodes[self.next.load(Ordering::Relaxed).saturating_sub(1)],
+            step,
+        )
+        .await
+    }
+
+    async fn open(&self, node: &AMQPUri) -> Result<Connection, Failure> {
+        let mut uri = node.clone();
         if let Some(password) = password(self.password_file.as_deref()).await? {
             uri.authority.userinfo.password = password;
         }
         let tls = match uri.scheme {
             AMQPScheme::AMQP => None,
-            AMQPScheme::AMQPS => {
-                let config = tls::client_config(self.root_file.as_deref());
-                Some(config.map_err(Failure::Unavailable)?)
-            }
+            AMQPScheme::AMQPS => Some(self.tls.client_config().map_err(Failure::Unavailable)?),
         };
-        let abort = CancellationToken::new();
-        let aborted = abort.clone();
+        let (abort, greeting) = (CancellationToken::new(), Greeting::default());
+        let (aborted, recorded) = (abort.clone(), greeting.clone());
         let connected = lapin::Connection::connector(
             uri,
             sockets::runtime(),
             async move |uri: AMQPUri, _| {
                 let socket = connect(&uri.authority.host, uri.authority.port, tls.clone()).await?;
-                Ok(AsyncTcpStream::Plain(sockets::abortable(socket, aborted.clone())))
+                Ok(AsyncTcpStream::Plain(sockets::abortable(
+                    socket,
+                    aborted.clone(),
+                    recorded.clone(),
+                )))
             },
             ConnectionProperties::default().with_connection_name("unanimo".into()),
         );
         let connection = connected.await.map_err(|error| {
-            failure::connect_failure(&error, &self.address(), &self.uri.authority.userinfo.username)
+            failure::connect_failure(&error, &address(node), &node.authority.userinfo.username)
         })?;
-        Ok(Connection::new(connection, abort))
+        Ok(Connection::new(connection, abort, greeting.major_version()))
     }
+}
 
-    fn address(&self) -> String {
-        format!("{}:{}", self.uri.authority.host, self.uri.authority.port)
-    }
+/// Parses a URL once for each of its hosts, which commas separate.
+fn parse_nodes(url: &str) -> Result<Vec<AMQPUri>, String> {
+    let begin = url.find("://").map_or(url.len(), |at| at + "://".len());
+    let end = url[begin..]
+        .find(['/', '?', '#'])
+        .map_or(url.len(), |at| begin + at);
+    let begin = url[begin..end].rfind('@').map_or(begin, |at| begin + at + 1);
+    let (before, hosts, after) = (&url[..begin], &url[begin..end], &url[end..]);
+    let parse = |host: &str| {
+        if host.is_empty() && !hosts.is_empty() {
+            return Err("one of its hosts is empty".to_owned());
+        }
+        let mut node: AMQPUri = format!("{before}{host}{after}").parse()?;
+        node.query.heartbeat.get_or_insert(HEARTBEAT_SECONDS);
+        // By the specification a final slash names a virtual host with an empty name, but its author means the default one.
+        if node.vhost.is_empty() {
+            node.vhost.push('/');
+        }
+        Ok(node)
+    };
+    hosts.split(',').map(parse).collect()
+}
+
+async fn with_timeout<T>(node: &AMQPUri, step: impl Future<Output = T>) -> Result<T, Failure> {
+    let within = node.query.connection_timeout().unwrap_or(CONNECT_TIMEOUT);
+    timeout(within, step).await.map_err(|_| {
+        let address = address(node);
+        Failure::Unavailable(format!(
+            "RabbitMQ connection attempt timed out after {within:?}: check the address {address}, and that the server is running"
+        ))
+    })
+}
+
+fn address(node: &AMQPUri) -> String {
+    format!("{}:{}", node.authority.host, node.authority.port)
 }
 
 #[cfg(test)]
@@ -166,16 +239,16 @@ mod tests {
     fn a_url_has_the_settings_of_rabbitmq() {
         let target =
             target("amqps://ann:a%3Fb@broker.example/shop?heartbeat=5&cacertfile=/a%20b.pem").unwrap();
-        assert_eq!(target.root_file, Some("/a b.pem".into()));
-        assert_eq!(target.uri.query.heartbeat, Some(5));
-        assert_eq!(target.uri.authority.userinfo.password, "a?b");
-        assert_eq!(target.address(), "broker.example:5671");
+        assert_eq!(target.tls.roots, Some("/a b.pem".into()));
+        assert_eq!(target.nodes[0].query.heartbeat, Some(5));
+        assert_eq!(target.nodes[0].authority.userinfo.password, "a?b");
+        assert_eq!(address(&target.nodes[0]), "broker.example:5671");
     }
 
     #[test]
     fn the_settings_begin_at_the_first_question_mark() {
         let with_file = target("amqps://broker.example?cacertfile=/a?b.pem").unwrap();
-        assert_eq!(with_file.root_file, Some("/a?b.pem".into()));
+        assert_eq!(with_file.tls.roots, Some("/a?b.pem".into()));
         let unknown = target("amqps://broker.example?verify=verify_none?heartbeat=5");
         assert!(matches!(unknown, Err(UrlError::Setting)));
     }

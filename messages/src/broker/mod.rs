@@ -19,7 +19,7 @@ pub use limits::{prefetch_limit, redelivery_time};
 pub use link::{Link, Session};
 pub use loss::{refuse_setting, unread_messages_lost};
 pub use plain_text::{check_plain_text, is_local, plain_text_refusal};
-pub use secrets::{AUTHORITIES, CERTIFICATE, KEY, file_roots, password, system_roots, tls, trust};
+pub use secrets::{AUTHORITIES, CERTIFICATE, KEY, file_roots, identify, password, system_roots, tls, trust};
 pub use socket::{Transport, connect};
 pub use start::Start;
 pub use unanimo_core::error_chain;

@@ -75,8 +75,20 @@ fn client_config(folder: Option<&Path>) -> Result<ClientConfig, String> {
     let Some(file) = certificate else {
         return Ok(config.with_no_client_auth());
     };
-    let key_file = file.with_file_name(KEY);
-    let key = read_pem(&key_file).and_then(|pem| PrivateKeyDer::from_pem_slice(&pem));
+    identify(config, &file, &file.with_file_name(KEY))
+}
+
+/// Completes a TLS configuration with this client's certificate and key, which are PEM files.
+///
+/// # Errors
+///
+/// A file cannot be used. The error names it.
+pub fn identify(
+    config: ConfigBuilder<ClientConfig, WantsClientCert>,
+    file: &Path,
+    key_file: &Path,
+) -> Result<ClientConfig, String> {
+    let key = read_pem(key_file).and_then(|pem| PrivateKeyDer::from_pem_slice(&pem));
     let key = key.map_err(|error| {
         format!(
             "{}: {}",
@@ -84,7 +96,7 @@ fn client_config(folder: Option<&Path>) -> Result<ClientConfig, String> {
             describe_pem_error(&error, "private key")
         )
     })?;
-    let config = certificates(&file).and_then(|chain| {
+    let config = certificates(file).and_then(|chain| {
         let config = config.with_client_auth_cert(chain, key);
         config.map_err(|error| error.to_string())
     });

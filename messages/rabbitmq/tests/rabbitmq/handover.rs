@@ -1,11 +1,10 @@
 //! A subscriber stops, and leaves its queue to the next one.
 
-use lapin::types::AMQPValue;
 use tokio::io::AsyncReadExt as _;
 use tokio::sync::Notify;
 use tokio::time::timeout;
 use unanimo_messages::{Publisher as _, Subscriber as _};
-use unanimo_messages_rabbitmq::RabbitMqSubscriber;
+use unanimo_messages_rabbitmq::{RabbitMqPublisher, RabbitMqSubscriber};
 
 use crate::proxy::{Proxy, find};
 use crate::server::{Admin, SERVER, options, publisher};
@@ -20,13 +19,13 @@ const CONNECTION_CLOSE: [u8; 6] = [0, 10, 0, 50, 0, 200];
 #[tokio::test]
 async fn the_next_active_consumer_begins_with_the_unacknowledged_messages() {
     let server = SERVER.read().await;
-    let (admin, publisher) = (Admin::connect(&server).await, publisher(&server));
-    let arguments = [
-        ("x-queue-type", AMQPValue::LongString("quorum".into())),
-        ("x-single-active-consumer", AMQPValue::Boolean(true)),
-    ];
+    // For a URL with several hosts the library declares a quorum queue.
+    let mut cluster = options(&server);
+    cluster.url = cluster
+        .url
+        .replace(&server.address(), &format!("{0},{0}", server.address()));
+    let publisher = RabbitMqPublisher::new(cluster).unwrap();
     for (queue, is_closed) in [("closed", true), ("dropped", false)] {
-        admin.declare(queue, &arguments).await;
         for number in 0..6 {
             publisher.publish(&message(queue, "a", number)).await.unwrap();
         }
@@ -118,4 +117,67 @@ async fn closing_does_not_wait_forever_for_a_frozen_server() {
     // The client's thread owns the socket, and closes it when it ends.
     let ended = timeout(TIMEOUT, client.read_to_end(&mut Vec::new())).await;
     assert!(ended.is_ok(), "the socket is still open");
+}
+
+/// RabbitMQ 4.3 would requeue only the overdue message, and let a standby overtake the others.
+#[tokio::test]
+async fn a_subscription_overrides_the_timeout_of_its_deliveries() {
+    let server = SERVER.read().await;
+    publisher(&server)
+        .publish(&message("patient", "a", 0))
+        .await
+        .unwrap();
+    let (proxy, mut is_overridden) = (Proxy::bind(&server).await, false);
+    let argument = [&b"x-consumer-timeoutl"[..], &i64::from(u32::MAX).to_be_bytes()].concat();
+    let forwarding = proxy.forward(async |chunk| {
+        is_overridden |= find(chunk, &BASIC_CONSUME).is_some() && find(chunk, &argument).is_some();
+    });
+    let mut subscriber = RabbitMqSubscriber::new(proxy.options.clone(), "patient").unwrap();
+    tokio::select! {
+        () = forwarding => panic!("the connection was closed"),
+        _ = receive(&mut subscriber) => {}
+    }
+    assert!(is_overridden);
+}
+
+#[tokio::test]
+async fn subscribers_take_turns_at_a_queue_without_a_single_active_consumer() {
+    /// The class and method ids of `channel.open`, and of the reply to `queue.declare`.
+    const CHANNEL_OPEN: [u8; 4] = [0, 20, 0, 10];
+    const QUEUE_DECLARE_OK: [u8; 4] = [0, 50, 0, 11];
+    let server = SERVER.read().await;
+    Admin::connect(&server).await.declare("turns", &[]).await;
+    let publisher = publisher(&server);
+    for number in 0..6 {
+        publisher.publish(&message("turns", "a", number)).await.unwrap();
+    }
+    let mut options = options(&server);
+    options.prefetch = 3;
+    let mut first = RabbitMqSubscriber::new(options, "turns").unwrap();
+    receive(&mut first).await;
+    // A standby asks repeatedly on one channel whether the queue has a consumer.
+    let (proxy, is_waiting, mut answers) = (Proxy::bind(&server).await, Notify::new(), 0);
+    let forwarding = proxy.forward(async |chunk| {
+        if find(chunk, &CHANNEL_OPEN).is_some() {
+            answers = 0;
+        }
+        answers += usize::from(find(chunk, &QUEUE_DECLARE_OK).is_some());
+        if answers == 2 {
+            is_waiting.notify_one();
+        }
+    });
+    let handover = async {
+        let mut second = RabbitMqSubscriber::new(proxy.options.clone(), "turns").unwrap();
+        tokio::select! {
+            early = receive(&mut second) => panic!("the standby received message {}", number(&early)),
+            () = is_waiting.notified() => first.close().await,
+        }
+        for expected in 0..6 {
+            assert_eq!(number(&receive(&mut second).await), expected);
+        }
+    };
+    tokio::select! {
+        () = forwarding => panic!("the standby's connection was closed"),
+        () = handover => {}
+    }
 }

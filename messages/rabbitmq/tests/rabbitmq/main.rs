@@ -8,6 +8,8 @@ mod messages;
 #[path = "../../../tests/brokers/passwords.rs"]
 mod passwords;
 mod proxy;
+mod queues;
+mod quick_start;
 mod refusals;
 mod server;
 #[path = "../../../tests/brokers/support.rs"]

@@ -23,6 +23,14 @@ async fn a_message_arrives_with_all_its_headers() {
         transaction: Some("bank/7".to_owned()),
         key: "Ä 42".to_owned(),
         kind: "Counted".to_owned(),
+        content_type: Some("text/plain".to_owned()),
+        headers: [
+            ("ce-region", "north"),
+            ("tracestate", "a=1"),
+            ("x-request-id", "7"),
+        ]
+        .map(|(name, value)| (name.to_owned(), value.to_owned()))
+        .into(),
         time: SystemTime::UNIX_EPOCH + Duration::from_millis(1_700_000_000_123),
         ..message("headers", "", 1)
     };
@@ -33,11 +41,13 @@ async fn a_message_arrives_with_all_its_headers() {
     let properties = admin.take("headers").await.unwrap().properties;
     assert_eq!(properties.message_id().as_ref().unwrap().as_str(), sent.id);
     assert_eq!(*properties.delivery_mode(), Some(2), "persistent");
+    assert_eq!(properties.content_type().as_ref().unwrap().as_str(), "text/plain");
     assert_eq!(*properties.timestamp(), Some(1_700_000_000));
     let headers = properties.headers().as_ref().unwrap().inner();
     for (name, value) in [
         ("cloudEvents:specversion", "1.0"),
         ("cloudEvents:type", "Counted"),
+        ("cloudEvents:region", "north"),
         ("cloudEvents:time", "2023-11-14T22:13:20.123Z"),
         ("unanimo-transaction", "bank/7"),
     ] {
@@ -89,11 +99,7 @@ async fn messages_of_other_producers_are_read_or_delivered_as_unreadable() {
     assert_eq!(read.time, message("", "", 0).time);
     subscriber.acknowledge(vec![delivery.receipt]).await.unwrap();
     let mut ids = HashSet::new();
-    for (payload, missing) in [
-        ("half", "cloudEvents:source"),
-        ("plain", "cloudEvents:id"),
-        ("plain", "cloudEvents:id"),
-    ] {
+    for (payload, missing) in [("half", "source"), ("plain", "no id"), ("plain", "no id")] {
         let delivery = receive(&mut subscriber).await;
         let unreadable = delivery.message.unwrap_err();
         assert!(unreadable.reason.contains(missing), "{unreadable}");
@@ -111,6 +117,7 @@ async fn unreadable_messages_with_one_id_are_distinguished_by_payload() {
     let mut ids = Vec::new();
     for payload in [b"one", b"two", b"one"] {
         let properties = BasicProperties::default().with_message_id("1".into());
+        let properties = properties.with_content_type("application/cloudevents+json".into());
         let options = BasicPublishOptions::default();
         let sent = admin
             .0
@@ -209,4 +216,55 @@ async fn a_subscriber_connects_although_its_calls_are_cancelled() {
         tokio::time::sleep(Duration::from_millis(5)).await;
     };
     assert_eq!(delivery.message.unwrap().id, sent.id);
+}
+
+#[tokio::test]
+async fn structured_events_plain_messages_and_typed_headers_are_read() {
+    let server = SERVER.read().await;
+    let admin = Admin::connect(&server).await;
+    admin.declare("modes", &[]).await;
+    let mut subscriber = subscriber(&server, "modes");
+    let mut pass = async |properties: BasicProperties, payload: &[u8]| {
+        let options = BasicPublishOptions::default();
+        let sent = admin
+            .0
+            .basic_publish("".into(), "modes".into(), options, payload, properties);
+        sent.await.unwrap();
+        receive(&mut subscriber).await.message
+    };
+    let structured =
+        BasicProperties::default().with_content_type("application/cloudevents+json; charset=utf-8".into());
+    let event =
+        br#"{"specversion":"1.0","id":"7","source":"/shop","type":"Placed","subject":"a","data":{"n":1}}"#;
+    let read = pass(structured, event).await.unwrap();
+    assert_eq!((&*read.id, &*read.source, &*read.key), ("7", "/shop", "a"));
+    assert_eq!(read.payload, r#"{"n":1}"#);
+
+    let plain = BasicProperties::default().with_message_id("8".into());
+    let read = pass(plain.with_content_type("text/plain".into()), b"plain")
+        .await
+        .unwrap();
+    assert_eq!((&*read.id, &*read.source), ("8", "modes"));
+    assert_eq!(read.content_type.as_deref(), Some("text/plain"));
+
+    for (subject, key) in [
+        (AMQPValue::LongInt(42), Some("42")),
+        (AMQPValue::LongLongInt(42), Some("42")),
+        (AMQPValue::ByteArray(vec![0xff_u8, 0].into()), Some("/wA=")),
+        (AMQPValue::FieldTable(FieldTable::default()), None),
+    ] {
+        let mut headers = FieldTable::default();
+        for name in ["cloudEvents:id", "cloudEvents:source", "cloudEvents:type"] {
+            headers.insert(name.into(), AMQPValue::LongString("9".into()));
+        }
+        headers.insert("cloudEvents:subject".into(), subject);
+        headers.insert("x-delivery-count".into(), AMQPValue::LongInt(1));
+        match pass(BasicProperties::default().with_headers(headers), b"").await {
+            Ok(read) => assert_eq!((Some(&*read.key), read.headers.len()), (key, 0)),
+            Err(error) => assert!(
+                key.is_none() && error.reason.contains("cloudEvents:subject"),
+                "{error}"
+            ),
+        }
+    }
 }

@@ -30,7 +30,18 @@ async fn an_error_fails_only_its_own_concurrent_publish() {
     let server = SERVER.read().await;
     let admin = Admin::connect(&server).await;
     admin.declare("among", &[]).await;
-    let publisher = publisher(&server);
+    let (exchange, queue) = ("amq.direct", "among");
+    let bound = admin.0.queue_bind(
+        queue.into(),
+        exchange.into(),
+        queue.into(),
+        Default::default(),
+        Default::default(),
+    );
+    bound.await.unwrap();
+    let mut options = options(&server);
+    options.exchange = exchange.to_owned();
+    let publisher = RabbitMqPublisher::new(options).unwrap();
     let large = vec![0; MAX_MESSAGE + 1];
     // For every fifth message there is no queue, and some are too large.
     let results = stream::iter(0..1000).map(async |number| {
@@ -48,7 +59,10 @@ async fn an_error_fails_only_its_own_concurrent_publish() {
     for (number, message, result) in results {
         if number % 5 == 0 {
             let reason = unavailable(result);
-            let expected = format!("there is no queue {}: declare it", message.topic);
+            let expected = format!(
+                "the exchange {exchange} has no queue for {}: bind one",
+                message.topic
+            );
             assert!(reason.starts_with(&expected), "{reason}");
         } else if number % 101 == 0 {
             let reason = refused(result);
@@ -177,21 +191,10 @@ async fn a_refused_subscription_names_the_cause() {
     let server = SERVER.read().await;
     let admin = Admin::connect(&server).await;
     let mut subscriber = subscriber(&server, "later");
-    let error = subscriber.receive().await.map(drop).unwrap_err();
-    assert!(matches!(error, SubscribeError::Refused { .. }), "{error}");
-    for remedy in [
-        "there is no queue later: declare it",
-        "x-single-active-consumer",
-        "x-delivery-limit -1",
-    ] {
-        assert!(error.to_string().contains(remedy), "{error}");
-    }
-
-    admin.declare("later", &[]).await;
     let first = message("later", "a", 1);
     publisher(&server).publish(&first).await.unwrap();
     let delivery = receive(&mut subscriber).await;
-    assert_eq!(delivery.message.unwrap(), first, "the next call resubscribes");
+    assert_eq!(delivery.message.unwrap(), first);
     admin
         .0
         .queue_delete("later".into(), Default::default())
@@ -210,7 +213,10 @@ async fn a_refused_subscription_names_the_cause() {
 #[tokio::test]
 async fn errors_of_closed_channels_do_not_affect_later_messages() {
     let server = SERVER.read().await;
-    Admin::connect(&server).await.declare("reused", &[]).await;
+    publisher(&server)
+        .publish(&message("reused", "a", 0))
+        .await
+        .unwrap();
     let options = RabbitMqOptions::new(format!("{}?channel_max=4&connection_timeout=60000", server.url()));
     let (publisher, small) = (
         RabbitMqPublisher::new(options).unwrap(),
@@ -260,4 +266,38 @@ async fn a_message_with_a_binary_property_is_reported() {
         }
     };
     timeout(TIMEOUT, reported).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_url_may_have_several_hosts_and_a_final_slash() {
+    let server = SERVER.read().await;
+    Admin::connect(&server).await.declare("hosts", &[]).await;
+    // Reserved ports without a server.
+    let ports = PortBlock::claim().unwrap();
+    let (silent, other, address) = (ports.address(0), ports.address(1), server.address());
+    let options =
+        |hosts: &str| RabbitMqOptions::new(format!("amqp://guest:guest@{hosts}/?connection_timeout=60000"));
+    for hosts in [
+        address.clone(),
+        format!("{silent},{address}"),
+        format!("{address},{silent}"),
+    ] {
+        let publisher = RabbitMqPublisher::new(options(&hosts)).unwrap();
+        publisher.publish(&message("hosts", "a", 1)).await.unwrap();
+        let mut subscriber = RabbitMqSubscriber::new(options(&hosts), "hosts").unwrap();
+        receive(&mut subscriber).await;
+        subscriber.close().await;
+    }
+    let publisher = RabbitMqPublisher::new(options(&format!("{silent},{other}"))).unwrap();
+    let reason = unavailable(publisher.publish(&message("hosts", "a", 1)).await);
+    assert!(reason.contains(&silent) && reason.contains(&other), "{reason}");
+    // `127.1` is not recognised as loopback, so it stands for another machine.
+    for (hosts, expected) in [
+        ("localhost,", "empty"),
+        ("localhost,localhost:x", "port"),
+        ("localhost,127.1", "plain text"),
+    ] {
+        let error = RabbitMqPublisher::new(options(hosts)).err().unwrap();
+        assert!(error.to_string().contains(expected), "{error}");
+    }
 }

@@ -22,6 +22,8 @@ pub(crate) static SERVER: LazyLock<RwLock<RabbitMqServer>> = LazyLock::new(|| {
         ("ssl_options.cacertfile", &file("root.crt")),
         ("ssl_options.certfile", &file("server.crt")),
         ("ssl_options.keyfile", &file("server.key")),
+        ("ssl_options.verify", "verify_peer"),
+        ("ssl_options.fail_if_no_peer_cert", "true"),
     ]);
     server.restart().unwrap();
     RwLock::new(server)
@@ -54,12 +56,28 @@ impl Admin {
 
     /// Declares a durable queue.
     pub(crate) async fn declare(&self, queue: &str, arguments: &[(&str, AMQPValue)]) {
+        self.declare_with(queue, QueueDeclareOptions::durable(), arguments)
+            .await;
+    }
+
+    pub(crate) async fn declare_with(
+        &self,
+        queue: &str,
+        options: QueueDeclareOptions,
+        arguments: &[(&str, AMQPValue)],
+    ) {
         let mut table = FieldTable::default();
         for (name, value) in arguments {
             table.insert((*name).into(), value.clone());
         }
-        let options = QueueDeclareOptions::durable();
         self.0.queue_declare(queue.into(), options, table).await.unwrap();
+    }
+
+    pub(crate) async fn delete(&self, queue: &str) {
+        self.0
+            .queue_delete(queue.into(), Default::default())
+            .await
+            .unwrap();
     }
 
     /// Takes the next message.
