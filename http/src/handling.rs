@@ -17,7 +17,7 @@ use tower::Service;
 use unanimo_core::error_chain;
 use unanimo_core::participant::Backoff;
 use unanimo_messages::{BoxError, Database};
-use unanimo_sql::loan::{Loan, LoanError};
+use unanimo_sql::loan::{Loan, LoanError, is_refused_data};
 
 use crate::caller::Caller;
 use crate::cipher::CipherError;
@@ -27,7 +27,7 @@ use crate::refusal::Refusal;
 use crate::request_locks::RequestLocks;
 use crate::request_log::RequestLog;
 use crate::response::StoredResponse;
-use crate::store::{Claim, ClaimError, Store, roll_back_failure};
+use crate::store::{Claim, ClaimError, Store, roll_back_failure, take_back};
 use crate::transaction::offer;
 
 /// Initial and maximum backoff between attempts to claim a key that another process holds.
@@ -226,13 +226,28 @@ impl<D: Database> RequestHandler<D> {
     /// Ends the transaction according to the response's status. Returns the response and its stored form.
     async fn finish(
         &self,
-        loan: Loan<D::Connection>,
+        mut loan: Loan<D::Connection>,
         identity: &Identity,
-        parts: response::Parts,
-        content: Bytes,
+        mut parts: response::Parts,
+        mut content: Bytes,
     ) -> Result<(Response<Body>, Option<StoredResponse>), Refusal> {
+        let mut end = End::of(&parts, loan.is_lent());
+        if matches!(end, End::Commit)
+            && let Err(error) = take_back(&mut loan).await
+        {
+            if !is_refused_data(&*error) {
+                drop(loan);
+                let other = self.find_response(identity, &error).await?;
+                return Ok((other.replay(identity)?, Some(other)));
+            }
+            // The refusal is stored like a handler's, so that no delayed duplicate succeeds after the client has given up.
+            self.log.report_constraint(&error);
+            (parts, content) = Refusal::Constraint
+                .into_response(&self.options.documentation)
+                .into_parts();
+            end = End::Refuse;
+        }
         let stored = StoredResponse::new(identity.fingerprint, &parts, content.clone());
-        let end = End::of(&parts, loan.is_lent());
         let response = Response::from_parts(parts, Body::from(content));
         let loan = match end {
             End::Commit => loan,
@@ -255,33 +270,25 @@ impl<D: Database> RequestHandler<D> {
                 return Ok((response, None));
             }
         };
-        match self.commit(loan, identity, &stored).await? {
-            None => Ok((response, Some(stored))),
-            Some(other) => Ok((other.replay(identity)?, Some(other))),
-        }
+        let Err(error) = self.store.commit(loan, identity, &stored).await else {
+            return Ok((response, Some(stored)));
+        };
+        let other = self.find_response(identity, &error).await?;
+        Ok((other.replay(identity)?, Some(other)))
     }
 
-    /// Stores a response and commits. Returns `None` on success. If the commit fails and the key turns out to have a stored response,
-    /// returns that response.
-    async fn commit(
-        &self,
-        loan: Loan<D::Connection>,
-        identity: &Identity,
-        stored: &StoredResponse,
-    ) -> Result<Option<StoredResponse>, Refusal> {
-        let Err(error) = self.store.commit(loan, identity, stored).await else {
-            return Ok(None);
-        };
-        // Another process may have stored a response, or the commit may have succeeded and its reply been lost. The claim may wait,
-        // because the transaction of the failed commit may still hold the key.
+    /// Looks for the key's response after a commit has failed with this error. Another process may have stored one, or the commit may have
+    /// succeeded and its reply been lost.
+    async fn find_response(&self, identity: &Identity, error: &BoxError) -> Result<StoredResponse, Refusal> {
+        // The claim may wait, because the transaction of the failed commit may still hold the key.
         match self.claim(identity, self.deadline()).await {
-            Ok(Claim::Answered(other)) => Ok(Some(other)),
+            Ok(Claim::Answered(other)) => Ok(other),
             Ok(Claim::Granted(loan)) => {
                 loan.roll_back().await;
-                Err(self.log_and_refuse(&error))
+                Err(self.log_and_refuse(error))
             }
             Err(Refusal::LostResponse) => Err(Refusal::LostResponse),
-            Ok(Claim::Held) | Err(_) => Err(self.log_and_refuse(&error)),
+            Ok(Claim::Held) | Err(_) => Err(self.log_and_refuse(error)),
         }
     }
 

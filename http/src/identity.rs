@@ -2,8 +2,6 @@
 
 use std::time::SystemTime;
 
-use axum::extract::OriginalUri;
-use http::header::CONTENT_TYPE;
 use http::request::Parts;
 use http::{HeaderMap, Method};
 use sha2::digest::Output;
@@ -14,9 +12,13 @@ use uuid::Uuid;
 
 use crate::caller::Caller;
 use crate::cipher::Cipher;
+use crate::fingerprint::Fingerprint;
 use crate::refusal::Refusal;
 
 const HEADER: &str = "idempotency-key";
+
+/// Maximum characters of a key.
+pub(crate) const MAX_KEY: usize = 255;
 
 /// A SHA-256 hash.
 pub(crate) type Hash = [u8; 32];
@@ -37,8 +39,7 @@ pub(crate) struct Identity {
     pub(crate) received: i64,
     /// Encrypts the stored response.
     pub(crate) cipher: Cipher,
-    /// Hash of all parts that have to be equal in a retry.
-    pub(crate) fingerprint: Hash,
+    pub(crate) fingerprint: Fingerprint,
     /// The idempotency key that the handler can pass to the coordinator. It does not depend on the request's content, so the coordinator
     /// sees a reused key and compares the operations itself, even if the layer has stored no response.
     pub(crate) key: IdempotencyKey,
@@ -52,9 +53,9 @@ impl CallerKey {
             None if requires_key && [Method::POST, Method::PATCH].contains(&request.method) => {
                 return Err(Refusal::NoKey);
             }
-            None => IdempotencyKey::new(&Uuid::now_v7().to_string())?,
+            None => Uuid::now_v7().to_string(),
         };
-        let (caller, key) = (caller.as_bytes(), key.as_str().as_bytes());
+        let (caller, key) = (caller.as_bytes(), key.as_bytes());
         let digest = hash([caller, key]);
         Ok(Self {
             id: std::array::from_fn(|index| digest[index]),
@@ -66,48 +67,29 @@ impl CallerKey {
 
 impl Identity {
     pub(crate) fn new(key: CallerKey, request: &Parts, content: &[u8]) -> Self {
-        // In a nested router the request's URI lacks the beginning of the path.
-        let original = request.extensions.get::<OriginalUri>();
-        let uri = original.map_or(&request.uri, |original| &original.0);
-        let method = request.method.as_str().as_bytes();
-        let query = uri.query().unwrap_or_default().as_bytes();
-        let parts = hash_multipart(&request.headers, content);
-        let content = parts.as_deref().unwrap_or(content);
         Self {
             id: key.id,
             received: to_micros(SystemTime::now()),
             cipher: key.cipher,
-            fingerprint: hash([method, uri.path().as_bytes(), query, content]).into(),
+            fingerprint: Fingerprint::of(request, content),
             key: key.key,
         }
     }
 }
 
-/// Hashes multipart content without its boundary, which clients choose anew for each attempt. None for other content.
-fn hash_multipart(headers: &HeaderMap, content: &[u8]) -> Option<Output<Sha256>> {
-    let (kind, _) = headers.get(CONTENT_TYPE)?.to_str().ok()?.split_once('/')?;
-    let lines = content.split_inclusive(|byte| *byte == b'\n');
-    if !kind.eq_ignore_ascii_case("multipart") || !content.starts_with(b"--") {
-        return None;
-    }
-    let delimiter = lines.clone().next()?.trim_ascii_end();
-    let mut hash = Sha256::new();
-    for line in lines {
-        let rest = line.strip_prefix(delimiter);
-        hash.update([u8::from(rest.is_some())]);
-        hash.update(rest.unwrap_or(line));
-    }
-    Some(hash.finalize())
-}
-
-fn read_key(headers: &HeaderMap) -> Result<Option<IdempotencyKey>, Refusal> {
+/// Reads the key. The IETF's draft puts it in quotes, and most clients send it without; both forms give the same key.
+fn read_key(headers: &HeaderMap) -> Result<Option<String>, Refusal> {
     let mut values = headers.get_all(HEADER).iter();
     let Some(value) = values.next() else {
         return Ok(None);
     };
     let text = value.to_str().ok().filter(|_| values.next().is_none());
-    let key = text.and_then(read_string).ok_or(Refusal::Malformed)?;
-    Ok(Some(IdempotencyKey::new(&key)?))
+    let key = match text.ok_or(Refusal::Malformed)?.trim_matches(' ') {
+        quoted if quoted.starts_with('"') => read_string(quoted),
+        bare => Some(bare.to_owned()).filter(|key| !key.contains('\t')),
+    };
+    let key = key.filter(|key| (1..=MAX_KEY).contains(&key.len()));
+    key.map(Some).ok_or(Refusal::Malformed)
 }
 
 /// Parses a Structured Field string (RFC 9651, section 4.2.5) that has no parameters.
@@ -129,7 +111,7 @@ fn read_string(value: &str) -> Option<String> {
 }
 
 /// Hashes each part together with its length, so that the boundaries between parts are unambiguous.
-fn hash<const PARTS: usize>(parts: [&[u8]; PARTS]) -> Output<Sha256> {
+pub(crate) fn hash<const PARTS: usize>(parts: [&[u8]; PARTS]) -> Output<Sha256> {
     let mut hash = Sha256::new();
     for part in parts {
         hash.update((part.len() as u64).to_be_bytes());
@@ -213,7 +195,7 @@ mod tests {
             (identity("ann", "POST", "/orders?a=", "\"12\"", "1x"), true, false),
         ] {
             assert_eq!(first.id == other.id, is_same_id);
-            assert_eq!(first.fingerprint == other.fingerprint, is_same_request);
+            assert_eq!(first.fingerprint.matches(&other.fingerprint), is_same_request);
             assert_eq!(first.key == other.key, is_same_id);
             let record = first.cipher.encrypt(&[b"response"]).unwrap();
             assert_eq!(other.cipher.decrypt(&record).is_ok(), is_same_id);

@@ -109,7 +109,9 @@ where
         let answer = async move {
             match Arc::clone(&handling).answer(handler, request).await {
                 Ok(response) => Ok(response),
-                Err(Failure::Refused(refusal)) => Ok(refusal.into_response(&handling.options.documentation)),
+                Err(Failure::Refused(refusal)) => Ok(refusal
+                    .into_response(&handling.options.documentation)
+                    .map(Body::from)),
                 Err(Failure::Service(error)) => Err(error),
             }
         };

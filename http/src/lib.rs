@@ -9,6 +9,7 @@ struct Page;
 
 mod caller;
 mod cipher;
+mod fingerprint;
 mod handling;
 mod identity;
 mod layer;

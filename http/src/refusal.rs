@@ -1,13 +1,16 @@
 //! Errors that the layer returns instead of a response of the handler.
 
-use axum::body::Body;
+use bytes::Bytes;
 use http::header::{CONTENT_TYPE, LINK, RETRY_AFTER};
 use http::{HeaderValue, Response, StatusCode};
 use serde::Serialize;
 use thiserror::Error;
 use unanimo_core::KeyError;
 
-/// An error of the layer. Its text goes to the client, and includes the remedy.
+use crate::identity::MAX_KEY;
+
+/// An error of the layer. Its text goes to the client, and includes the remedy. If a request may have taken effect, the
+/// remedy is never another key, which would repeat the effect.
 #[derive(Debug, Error)]
 pub(crate) enum Refusal {
     #[error(
@@ -15,7 +18,7 @@ pub(crate) enum Refusal {
     )]
     NoKey,
     #[error(
-        "Idempotency-Key has to be one string in double quotes, such as \"8e03978e-40d5-43e8-bc93-6e3a0b3b8c0f\""
+        "send one Idempotency-Key of 1 to {MAX_KEY} printable ASCII characters, such as 8e03978e-40d5-43e8-bc93-6e3a0b3b8c0f"
     )]
     Malformed,
     #[error(transparent)]
@@ -26,8 +29,14 @@ pub(crate) enum Refusal {
     TooLarge { limit: usize },
     #[error("the request body could not be read")]
     Interrupted,
-    #[error("the key was used for another request: choose a new key for each operation")]
+    #[error(
+        "the key was used for another request, which may have taken effect: repeat that request unchanged to get its response"
+    )]
     OtherRequest,
+    #[error(
+        "the request violates a constraint of the database, and its changes there were rolled back: a retry gets the same response"
+    )]
+    Constraint,
     #[error("a duplicate request is in progress: retry later with the same key")]
     InProgress,
     #[error("too many requests are in progress: retry later with the same key")]
@@ -39,7 +48,7 @@ pub(crate) enum Refusal {
     #[error("the request failed and was rolled back: retry with the same key")]
     Failed,
     #[error(
-        "the response is lost, and the request may have succeeded: check its outcome before you retry with another key"
+        "the response is lost, and the request may have succeeded: look up its outcome, or ask the operator of the service"
     )]
     LostResponse,
     #[error(
@@ -70,6 +79,11 @@ impl Refusal {
                 StatusCode::UNPROCESSABLE_ENTITY,
                 "Idempotency-Key is already used",
             ),
+            // Not 409, which clients of the draft take for a request in progress, and retry.
+            Self::Constraint => (
+                StatusCode::UNPROCESSABLE_ENTITY,
+                "The request violates a constraint",
+            ),
             Self::InProgress => (
                 StatusCode::CONFLICT,
                 "A request with this Idempotency-Key is in progress",
@@ -87,7 +101,7 @@ impl Refusal {
     }
 
     /// The response, which links to the documentation at this URL.
-    pub(crate) fn into_response(self, documentation: &str) -> Response<Body> {
+    pub(crate) fn into_response(self, documentation: &str) -> Response<Bytes> {
         let (status, title) = self.kind();
         let problem = Problem {
             r#type: documentation,
@@ -96,7 +110,7 @@ impl Refusal {
             detail: self.to_string(),
         };
         let content = serde_json::to_vec(&problem).unwrap_or_default();
-        let mut response = Response::new(Body::from(content));
+        let mut response = Response::new(Bytes::from(content));
         *response.status_mut() = status;
         let headers = response.headers_mut();
         headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/problem+json"));

@@ -12,6 +12,7 @@ pub(crate) struct RequestLog {
     faults: FailureLog,
     timeouts: FailureLog,
     overload: FailureLog,
+    constraints: FailureLog,
 }
 
 impl RequestLog {
@@ -29,6 +30,17 @@ impl RequestLog {
     pub(crate) fn report_fault(&self, event: &str, error: &BoxError) {
         if let Some(omitted) = self.faults.admit() {
             tracing::error!(error = redacted_chain(&**error), omitted, "{event}");
+        }
+    }
+
+    /// Logs which constraint has refused a request, because the client is not told.
+    pub(crate) fn report_constraint(&self, error: &BoxError) {
+        if let Some(omitted) = self.constraints.admit() {
+            tracing::warn!(
+                error = redacted_chain(&**error),
+                omitted,
+                "request refused by a deferred constraint or trigger"
+            );
         }
     }
 

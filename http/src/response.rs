@@ -1,4 +1,7 @@
 //! A response as the database stores it: the fingerprint of its request, its status, headers and content in one encrypted record.
+//!
+//! A record begins with the exact fingerprint. The fingerprint's extension is stored in the form of a first header, so that a process that
+//! knows no extension can replay the record during an upgrade.
 
 use axum::body::Body;
 use bytes::Bytes;
@@ -12,11 +15,16 @@ use unanimo_messages::BoxError;
 use unanimo_messages::border::FailureLog;
 
 use crate::cipher::{Cipher, CipherError};
-use crate::identity::{Hash, Identity};
+use crate::fingerprint::{Extension, Fingerprint};
+use crate::identity::Identity;
 use crate::refusal::Refusal;
 
-/// Headers that are not stored, because they apply to a single connection or point in time, or contain secrets.
-static NOT_STORED: [HeaderName; 11] = [
+/// The name of the header that holds the extension of the fingerprint.
+const EXTENSION: &str = "unanimo-fingerprint";
+
+/// Headers that are not stored, because they apply to a single connection or point in time, contain secrets, or are the layer's own.
+static NOT_STORED: [HeaderName; 12] = [
+    HeaderName::from_static(EXTENSION),
     CONNECTION,
     CONTENT_LENGTH,
     DATE,
@@ -32,7 +40,7 @@ static NOT_STORED: [HeaderName; 11] = [
 
 /// A response, with the fingerprint of its request.
 pub(crate) struct StoredResponse {
-    fingerprint: Hash,
+    fingerprint: Fingerprint,
     status: StatusCode,
     /// One header per line. Header values cannot contain line breaks.
     headers: Bytes,
@@ -40,7 +48,7 @@ pub(crate) struct StoredResponse {
 }
 
 impl StoredResponse {
-    pub(crate) fn new(fingerprint: Hash, parts: &Parts, content: Bytes) -> Self {
+    pub(crate) fn new(fingerprint: Fingerprint, parts: &Parts, content: Bytes) -> Self {
         let mut headers = Vec::new();
         for (name, value) in &parts.headers {
             if !NOT_STORED.contains(name) {
@@ -60,8 +68,18 @@ impl StoredResponse {
     /// The record for the database.
     pub(crate) fn encrypt(&self, cipher: &Cipher) -> Result<Vec<u8>, CipherError> {
         let status = self.status.as_u16().to_be_bytes();
-        let length = (self.headers.len() as u64).to_be_bytes();
-        cipher.encrypt(&[&self.fingerprint, &status, &length, &self.headers, &self.content])
+        let Fingerprint { exact, extension } = &self.fingerprint;
+        let extension = extension.map(|extension| format!("{EXTENSION}:{extension}\n"));
+        let extension = extension.unwrap_or_default();
+        let length = ((extension.len() + self.headers.len()) as u64).to_be_bytes();
+        cipher.encrypt(&[
+            exact,
+            &status,
+            &length,
+            extension.as_bytes(),
+            &self.headers,
+            &self.content,
+        ])
     }
 
     /// Reads a record that [`encrypt`](Self::encrypt) produced.
@@ -70,12 +88,20 @@ impl StoredResponse {
     }
 
     fn parse(text: &Bytes) -> Option<Self> {
-        let (fingerprint, rest) = text.split_first_chunk()?;
+        let (&exact, rest) = text.split_first_chunk()?;
         let (status, rest) = rest.split_first_chunk()?;
         let (length, rest) = rest.split_first_chunk()?;
         let (headers, content) = rest.split_at_checked(u64::from_be_bytes(*length).try_into().ok()?)?;
+        let value = headers.strip_prefix(EXTENSION.as_bytes());
+        let (extension, headers) = match value.and_then(|rest| rest.strip_prefix(b":")) {
+            Some(rest) => {
+                let end = rest.iter().position(|byte| *byte == b'\n')?;
+                (Some(Extension::parse(&rest[..end])?), &rest[end + 1..])
+            }
+            None => (None, headers),
+        };
         Some(Self {
-            fingerprint: *fingerprint,
+            fingerprint: Fingerprint { exact, extension },
             status: StatusCode::from_u16(u16::from_be_bytes(*status)).ok()?,
             headers: text.slice_ref(headers),
             content: text.slice_ref(content),
@@ -84,7 +110,7 @@ impl StoredResponse {
 
     /// The response to replay when its request is retried.
     pub(crate) fn replay(&self, identity: &Identity) -> Result<Response<Body>, Refusal> {
-        if self.fingerprint != identity.fingerprint {
+        if !self.fingerprint.matches(&identity.fingerprint) {
             return Err(Refusal::OtherRequest);
         }
         let mut response = Response::new(Body::from(self.content.clone()));
@@ -158,7 +184,8 @@ mod tests {
             .header("link", "")
             .header("set-cookie", "session=secret");
         let (parts, content) = response.body(Bytes::from_static(b"{}")).unwrap().into_parts();
-        let stored = StoredResponse::new([7; 32], &parts, content);
+        let (request, ()) = Request::new(()).into_parts();
+        let stored = StoredResponse::new(Fingerprint::of(&request, b""), &parts, content);
         let cipher = Cipher::new([1; 32]);
         let read = StoredResponse::decrypt(&stored.encrypt(&cipher).unwrap(), &cipher).unwrap();
         assert_eq!(read.fingerprint, stored.fingerprint);

@@ -166,6 +166,11 @@ impl<D: Database> Store<D> {
     }
 }
 
+/// Ends the handler's part of a transaction, which checks the deferred constraints.
+pub(crate) async fn take_back<C: Connection>(loan: &mut Loan<C>) -> Result<(), BoxError> {
+    with_default_timeout(pin!(loan.take_back())).await
+}
+
 /// Rolls back after a handler's failure. A migration may have caused it by invalidating a cached statement, which sqlx 0.8 never evicts.
 pub(crate) async fn roll_back_failure<C: Connection>(mut loan: Loan<C>) {
     if with_default_timeout(loan.connection().forget_statements())

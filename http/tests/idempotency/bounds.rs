@@ -21,7 +21,7 @@ async fn a_request_whose_content_never_arrives_is_refused() {
         time_limit: Duration::from_millis(200),
         ..long_timeouts()
     });
-    for (process, key, status) in [(&shop.start(long_timeouts()), "1", 400), (&short, "\"1\"", 503)] {
+    for (process, key, status) in [(&shop.start(long_timeouts()), "\"1", 400), (&short, "\"1\"", 503)] {
         let never = stream::pending::<io::Result<Vec<u8>>>();
         let request = Request::post("/orders/1/succeed").header("x-user", "ann");
         let request = request.header("idempotency-key", key);

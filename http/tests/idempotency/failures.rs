@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use axum::Router;
 use http::header::RETRY_AFTER;
 use tokio::sync::SemaphorePermit;
 use unanimo_http::{Dialect, IdempotencyOptions};
@@ -67,18 +68,61 @@ async fn a_refusal_after_using_the_transaction_is_final() {
     }
 }
 
-/// The insert of the response succeeds, but the commit, which is sent in the same message, fails on a deferred constraint.
+/// Runs orders through a service whose table `orders` is empty, while deferred constraints and triggers refuse them.
+pub(crate) async fn assert_deferred_refusals_are_final(shop: &Shop, process: &Router) {
+    let rules = "alter table orders add unique (number) deferrable initially deferred; insert into orders values (1); \
+         create function inspect() returns trigger language plpgsql as $$ begin case new.number \
+             when 2 then raise 'over the limit'; when 3 then raise sqlstate 'U0001'; \
+             when 4 then raise serialization_failure; when 5 then raise lock_not_available; else return null; end case; end $$; \
+         create constraint trigger inspect after insert on orders initially deferred for each row execute function inspect()";
+    shop.world.run(rules).await;
+    let mut answers = Vec::new();
+    for (number, status) in (1..).zip([422, 422, 422, 503, 503, 201]) {
+        let answer = send(process, order(number, "succeed")).await;
+        let asks_for_retry = answer.headers.contains_key(RETRY_AFTER);
+        assert_eq!(
+            (answer.status, asks_for_retry),
+            (status, status == 503),
+            "{number}: {answer:?}"
+        );
+        answers.push(answer);
+    }
+    assert_eq!(shop.orders().await, [2, 2]);
+
+    shop.world
+        .run("drop trigger inspect on orders; delete from orders")
+        .await;
+    for (number, first) in (1..).zip(answers) {
+        let again = send(process, order(number, "succeed")).await;
+        match first.status {
+            503 => assert_eq!(again.status, 201),
+            _ => assert_eq!(again, first),
+        }
+    }
+    assert_eq!(shop.orders().await, [2, 2]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_refusal_by_a_deferred_constraint_is_final() {
+    let shop = Shop::new(World::new(Dialect::Postgres, "deferred").await).await;
+    assert_deferred_refusals_are_final(&shop, &shop.start(long_timeouts())).await;
+}
+
+/// The insert of the response succeeds, but the commit, which is sent in the same message, fails: the second trigger defers the first anew.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_failed_commit_is_not_reported_as_a_success() {
-    let shop = Shop::new(World::new(Dialect::Postgres, "deferred").await).await;
-    let taken =
-        "alter table orders add unique (number) deferrable initially deferred; insert into orders values (1)";
-    shop.world.run(taken).await;
+    let shop = Shop::new(World::new(Dialect::Postgres, "failed_commit").await).await;
+    let failure = "create function fail() returns trigger language plpgsql as $$ begin raise 'made up'; end $$; \
+         create function defer() returns trigger language plpgsql as $$ begin set constraints all deferred; return new; end $$; \
+         create constraint trigger fail after insert on unanimo_http_responses initially deferred for each row execute function fail(); \
+         create trigger defer before insert on unanimo_http_responses for each row execute function defer()";
     let process = shop.start(long_timeouts());
-    assert_eq!(send(&process, order(1, "succeed")).await.status, 503);
-    shop.world.run("delete from orders").await;
     assert_eq!(send(&process, order(1, "succeed")).await.status, 201);
-    assert_eq!(shop.orders().await, [1, 1]);
+    shop.world.run(failure).await;
+    assert_eq!(send(&process, order(2, "succeed")).await.status, 503);
+    shop.world.run("drop function fail, defer cascade").await;
+    assert_eq!(send(&process, order(2, "succeed")).await.status, 201);
+    assert_eq!(shop.orders().await, [2, 2]);
 }
 
 /// If the future of a statement is dropped, `mysql_async` returns its reply to the next statement, which here belongs to the layer.

@@ -24,6 +24,7 @@ mod outages;
 mod own_driver;
 mod pools;
 mod repetitions;
+mod retries;
 #[path = "../../../messages/tests/messages/servers.rs"]
 mod servers;
 #[path = "../../../messages/tests/messages/inbox/session.rs"]

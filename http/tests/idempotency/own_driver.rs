@@ -1,4 +1,4 @@
-//! The layer with a service's own driver: the layer cannot classify the driver's errors, or detect whether a pooler is in use.
+//! The layer with a service's own driver: the layer sees only the text of its errors, and cannot detect whether a pooler is in use.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,6 +6,7 @@ use std::time::Duration;
 use axum::Router;
 use axum::extract::State;
 use axum::routing::post;
+use unanimo_core::error_chain;
 use unanimo_http::{
     BoxError, Caller, Connection, Database, Dialect, Idempotency, IdempotencyOptions, Transaction,
 };
@@ -13,6 +14,7 @@ use unanimo_messages::{Row, Sql, Value};
 
 use crate::session::{Service, Session};
 use crate::shop::{Shop, long_timeouts, order, send};
+use crate::world::World;
 
 struct OwnDriver(Service);
 
@@ -33,7 +35,7 @@ impl Sql for OwnConnection {
 
     async fn execute(&mut self, statement: &'static str, values: &[Value<'_>]) -> Result<u64, BoxError> {
         let done = self.0.execute(statement, values).await;
-        done.map_err(|error| error.to_string().into())
+        done.map_err(|error| error_chain(&*error).into())
     }
 }
 
@@ -95,4 +97,26 @@ async fn any_driver_has_the_same_locks_and_limits() {
             assert_eq!(send(process, order(1, "wait")).await, first);
         }
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_violated_deferred_constraint_is_final_with_any_driver() {
+    async fn insert(mut sql: Transaction<OwnConnection>) {
+        sql.execute("insert into orders values (1), (1)", &[])
+            .await
+            .unwrap();
+    }
+    let shop = Shop::new(World::new(Dialect::Postgres, "deferred_own_driver").await).await;
+    shop.world
+        .run("alter table orders add unique (number) initially deferred")
+        .await;
+    let database = OwnDriver(shop.world.database.clone());
+    let process = Router::new()
+        .route("/orders/{number}/{plan}", post(insert))
+        .layer(Idempotency::with_options(
+            database,
+            Caller::anonymous(),
+            long_timeouts(),
+        ));
+    assert_eq!(send(&process, order(1, "insert")).await.status, 422);
 }

@@ -9,6 +9,7 @@ use sqlx::{Connection as _, PgConnection};
 use unanimo_http::{Caller, Dialect, Idempotency, Transaction};
 use unanimo_messages::{PostgresConnection, PostgresConnector};
 
+use crate::failures::assert_deferred_refusals_are_final;
 use crate::session::Session;
 use crate::shop::{Shop, long_timeouts, order, send};
 use crate::world::World;
@@ -41,6 +42,21 @@ async fn the_layer_runs_on_an_sqlx_pool() {
     assert_eq!(shop.orders().await, [1, 1]);
     // The layer has detached its connections from the pool.
     sqlx::query("select 1").execute(&pool).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_refusal_by_a_deferred_constraint_is_final_with_sqlx() {
+    let shop = Shop::new(World::new(Dialect::Postgres, "deferred_sqlx").await).await;
+    let pool = PgPoolOptions::new().connect(&shop.world.url).await.unwrap();
+    let process =
+        Router::new()
+            .route("/orders/{number}/{plan}", post(place))
+            .layer(Idempotency::with_options(
+                pool,
+                Caller::anonymous(),
+                long_timeouts(),
+            ));
+    assert_deferred_refusals_are_final(&shop, &process).await;
 }
 
 /// Runs two cached statements. Unlike 0.8, sqlx 0.9 itself evicts a statement that has failed, so only the second statement shows whether

@@ -244,8 +244,7 @@ async fn a_key_stands_for_one_request_of_one_caller() {
                 "another request",
             ),
             (request("ann", path, "", ""), 400, "send the header"),
-            (request("ann", path, "1", ""), 400, "double quotes"),
-            (request("ann", path, "\"\"", ""), 400, "1 to 128"),
+            (request("ann", path, "\"\"", ""), 400, "1 to 255"),
             (request("", path, "\"1\"", ""), 403, "authenticate"),
             (
                 request("ann", path, "\"1\"", vec![0_u8; (1 << 20) + 1]),

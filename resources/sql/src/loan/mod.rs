@@ -15,6 +15,7 @@
 
 pub mod mariadb;
 pub mod postgres;
+mod refusal;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -30,6 +31,8 @@ use crate::database_pool::{LoginError, TIMEOUT, check_standbys, with_default_tim
 use crate::pool::{Dialer, Lease, Pool};
 use crate::schema::Schema;
 use crate::sql::{BoxError, Dialect, Sql as _, Value};
+
+pub use refusal::is_refused_data;
 
 /// The name of the guard. The server's error names it if it is missing.
 const GUARD: &str = "unanimo_guard";
