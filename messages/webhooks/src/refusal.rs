@@ -6,6 +6,8 @@ use http::{HeaderValue, Response, StatusCode};
 use http_body_util::Full;
 use thiserror::Error;
 
+use crate::scheme::Scheme;
+
 /// Value of `Retry-After` for temporary failures.
 const RETRY_AFTER_SECONDS: HeaderValue = HeaderValue::from_static("5");
 
@@ -14,12 +16,13 @@ const RETRY_AFTER_SECONDS: HeaderValue = HeaderValue::from_static("5");
 pub(crate) enum Refusal {
     #[error("send webhooks with POST")]
     Method,
-    #[error(
-        "the Standard Webhooks headers webhook-id, webhook-timestamp and webhook-signature are required, with an id of at most 255 \
-         characters"
-    )]
-    Headers,
-    #[error("webhook-timestamp is more than five minutes from this server's time: check both clocks")]
+    #[error("{}", .0.requirement())]
+    Headers(Scheme),
+    #[error("this endpoint expects another kind of signature: create its options with WebhookOptions::{}", .0.constructor())]
+    OtherScheme(Scheme),
+    #[error("the body has to be a JSON object with an id of at most 255 characters")]
+    NoId,
+    #[error("the request's timestamp is more than five minutes from this server's time: check both clocks")]
     Time,
     #[error("no signature matches any of this server's secrets")]
     Signature,
@@ -43,7 +46,9 @@ impl Refusal {
     fn status(self) -> StatusCode {
         match self {
             Self::Method => StatusCode::METHOD_NOT_ALLOWED,
-            Self::Headers | Self::Time | Self::Interrupted => StatusCode::BAD_REQUEST,
+            Self::Headers(_) | Self::OtherScheme(_) | Self::NoId | Self::Time | Self::Interrupted => {
+                StatusCode::BAD_REQUEST
+            }
             Self::Signature => StatusCode::UNAUTHORIZED,
             Self::Size => StatusCode::PAYLOAD_TOO_LARGE,
             Self::Slow => StatusCode::REQUEST_TIMEOUT,

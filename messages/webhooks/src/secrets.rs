@@ -5,19 +5,22 @@ use std::sync::{Mutex, PoisonError};
 
 use unanimo_messages::border::trim_secret;
 
+use crate::scheme::Scheme;
 use crate::signature::Keys;
 
 /// A file of secrets. It is read for each request whose signature matches no secret in the options, so that a change needs no restart.
 pub(crate) struct SecretFile {
     path: PathBuf,
+    scheme: Scheme,
     /// The last error.
     failure: Mutex<Option<String>>,
 }
 
 impl SecretFile {
-    pub(crate) fn new(path: PathBuf) -> Self {
+    pub(crate) fn new(path: PathBuf, scheme: Scheme) -> Self {
         Self {
             path,
+            scheme,
             failure: Mutex::default(),
         }
     }
@@ -28,7 +31,7 @@ impl SecretFile {
         let keys = match tokio::fs::read_to_string(&self.path).await {
             Ok(text) => {
                 let secrets = trim_secret(&text).lines().filter(|line| !line.trim().is_empty());
-                Keys::read(secrets).map_err(|error| error.to_string())
+                Keys::read(self.scheme, secrets).map_err(|error| error.to_string())
             }
             Err(error) => Err(error.to_string()),
         };

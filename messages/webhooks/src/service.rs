@@ -3,15 +3,15 @@
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::task::{Context, Poll};
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
+use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
 use http_body::Body;
 use http_body_util::{BodyExt as _, Full, LengthLimitError, Limited};
-use serde::Deserialize;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout};
@@ -20,15 +20,10 @@ use unanimo_messages::Message;
 
 use crate::options::WebhookOptions;
 use crate::refusal::Refusal;
+use crate::scheme::{SignedHeaders, header};
 use crate::secrets::SecretFile;
 use crate::signature::{Keys, SecretError, SigningKey};
 use crate::subscriber::PendingRequest;
-
-/// Maximum difference between a request's timestamp and this server's clock. An older request may be a replay.
-const TOLERANCE: Duration = Duration::from_secs(5 * 60);
-
-/// Maximum characters of an id, which becomes a key of the inbox.
-const MAX_ID: usize = 255;
 
 /// A tower service for `axum`, `hyper` and others. Clones share the same subscriber.
 #[derive(Clone)]
@@ -43,25 +38,21 @@ struct ServiceState {
     secret_file: Option<SecretFile>,
 }
 
-/// The payload structure that Standard Webhooks recommends.
-#[derive(Deserialize)]
-struct Content {
-    #[serde(rename = "type")]
-    kind: String,
-}
-
 impl WebhookService {
     pub(crate) fn new(
         options: WebhookOptions,
         waiting: mpsc::Sender<PendingRequest>,
     ) -> Result<Self, SecretError> {
-        let keys = Keys::read(options.secrets.iter().map(String::as_str))?;
+        let keys = Keys::read(options.scheme, options.secrets.iter().map(String::as_str))?;
         if keys.is_empty() && options.secret_file.is_none() {
             return Err(SecretError::Missing);
         }
         let shared = ServiceState {
             keys,
-            secret_file: options.secret_file.clone().map(SecretFile::new),
+            secret_file: options
+                .secret_file
+                .clone()
+                .map(|path| SecretFile::new(path, options.scheme)),
             options,
         };
         Ok(Self {
@@ -83,8 +74,15 @@ impl WebhookService {
         let options = &self.shared.options;
         let (started, within) = (Instant::now(), options.answer_within);
         let (parts, body) = request.into_parts();
+        let challenge = options.scheme.challenge(&parts.headers);
+        // The response proves only that this endpoint has the secret, so the specification lets anyone ask for it.
+        if let Some(challenge) = challenge
+            && options.scheme.signatures(&parts.headers).is_none()
+        {
+            return Ok(self.shared.first_key().await?.respond(challenge));
+        }
         // Checked before the content is received, which takes memory and time.
-        let signed = SignedHeaders::of(&parts.headers)?;
+        let signed = SignedHeaders::of(options.scheme, &parts.headers, SystemTime::now())?;
         let content = timeout(within, Limited::new(body, options.max_bytes).collect()).await;
         let payload = match content {
             Ok(Ok(content)) => content.to_bytes(),
@@ -93,10 +91,10 @@ impl WebhookService {
             Err(_) => return Err(Refusal::Slow),
         };
         let key = self.shared.verify(&signed, &payload).await?;
-        if let Some(challenge) = parts.headers.get("webhook-challenge") {
-            return Ok(key.respond(challenge.as_bytes()));
+        if let Some(challenge) = challenge {
+            return Ok(key.respond(challenge));
         }
-        let message = self.shared.read(&signed, payload);
+        let message = self.shared.read(&signed, &parts.headers, payload)?;
         let (answer, answered) = oneshot::channel();
         self.waiting
             .try_send((message, answer))
@@ -111,46 +109,10 @@ impl WebhookService {
     }
 }
 
-/// The required headers of a request, and its trace context. The signature is not verified yet.
-struct SignedHeaders<'a> {
-    id: &'a str,
-    timestamp: &'a str,
-    signatures: &'a str,
-    trace_parent: Option<&'a str>,
-}
-
-impl<'a> SignedHeaders<'a> {
-    /// Reads the headers. Fails if the id, the timestamp or the signature is missing, or if the timestamp is outside the tolerance.
-    fn of(headers: &'a HeaderMap) -> Result<Self, Refusal> {
-        let header = |name| headers.get(name).and_then(|value| value.to_str().ok());
-        // Svix uses the same signature scheme with its own header names.
-        let either = |name, alias| header(name).or_else(|| header(alias));
-        let (Some(id), Some(timestamp), Some(signatures)) = (
-            either("webhook-id", "svix-id").filter(|id| (1..=MAX_ID).contains(&id.len())),
-            either("webhook-timestamp", "svix-timestamp"),
-            either("webhook-signature", "svix-signature"),
-        ) else {
-            return Err(Refusal::Headers);
-        };
-        let time = read_time(timestamp).ok_or(Refusal::Headers)?;
-        let now = SystemTime::now();
-        let distance = now.duration_since(time).unwrap_or_else(|ahead| ahead.duration());
-        if distance > TOLERANCE {
-            return Err(Refusal::Time);
-        }
-        Ok(Self {
-            id,
-            timestamp,
-            signatures,
-            trace_parent: header("traceparent"),
-        })
-    }
-}
-
 impl ServiceState {
     /// Checks the signature, and returns the key that matches it.
     async fn verify(&self, signed: &SignedHeaders<'_>, payload: &[u8]) -> Result<SigningKey, Refusal> {
-        let verify = |keys: &Keys| keys.verify(signed.signatures, signed.id, signed.timestamp, payload);
+        let verify = |keys: &Keys| signed.verify(keys, payload);
         if let Some(key) = verify(&self.keys) {
             return Ok(key);
         }
@@ -159,31 +121,41 @@ impl ServiceState {
         verify(&keys).ok_or(Refusal::Signature)
     }
 
+    /// The first key of the options, or else of the file.
+    async fn first_key(&self) -> Result<SigningKey, Refusal> {
+        let key = match &self.secret_file {
+            Some(file) if self.keys.is_empty() => file.keys().await.and_then(|keys| keys.first()),
+            _ => self.keys.first(),
+        };
+        key.ok_or(Refusal::Secrets)
+    }
+
     /// Reads the message of a verified request.
-    fn read(&self, signed: &SignedHeaders<'_>, payload: Bytes) -> Message {
-        let SignedHeaders { id, trace_parent, .. } = *signed;
-        let content = serde_json::from_slice::<Content>(&payload);
-        Message {
-            id: id.to_owned(),
+    fn read(
+        &self,
+        signed: &SignedHeaders<'_>,
+        headers: &HeaderMap,
+        payload: Bytes,
+    ) -> Result<Message, Refusal> {
+        let (id, kind) = signed.id_and_kind(&payload)?;
+        let text = |name: &str| header(headers, name).map(str::to_owned);
+        let trace_state = text("tracestate").map(|state| ("tracestate".to_owned(), state));
+        Ok(Message {
+            // Each message has its own key, because senders guarantee no order.
+            key: id.clone(),
+            id,
             source: self.options.source.clone(),
             topic: self.options.source.clone(),
-            // Each message has its own key, because senders guarantee no order.
-            key: id.to_owned(),
-            kind: content.map(|content| content.kind).unwrap_or_default(),
-            // A constant, because `webhook-timestamp` differs in each attempt. The inbox looks up its deduplication mark by the day of this
-            // time, so all deliveries must agree on that day.
+            kind,
+            // A constant, because the timestamp of a signature differs in each attempt, and all deliveries are the same message.
             time: SystemTime::UNIX_EPOCH,
-            trace_parent: trace_parent.map(str::to_owned),
-            transaction: None,
+            trace_parent: text("traceparent"),
+            content_type: text(CONTENT_TYPE.as_str()),
+            headers: trace_state.into_iter().collect(),
             payload,
             ..Message::default()
-        }
+        })
     }
-}
-
-fn read_time(seconds: &str) -> Option<SystemTime> {
-    let since = Duration::from_secs(seconds.parse().ok()?);
-    SystemTime::UNIX_EPOCH.checked_add(since)
 }
 
 impl<B> Service<Request<B>> for WebhookService

@@ -1,4 +1,4 @@
-//! The signatures of Standard Webhooks: HMAC-SHA256 over id, time and content.
+//! Secrets and signatures. Every scheme signs with HMAC-SHA256.
 
 use base64::engine::DecodePaddingMode;
 use base64::engine::general_purpose::{GeneralPurpose, PAD, STANDARD};
@@ -8,8 +8,13 @@ use http::HeaderValue;
 use sha2::Sha256;
 use thiserror::Error;
 
+use crate::scheme::Scheme;
+
 const SECRET_PREFIX: &str = "whsec_";
-const SIGNATURE_PREFIX: &str = "v1,";
+pub(crate) const SIGNATURE_PREFIX: &str = "v1,";
+
+/// Polar follows Standard Webhooks, but the key of a secret with this prefix is its text.
+const POLAR_PREFIX: &str = "polar_whs_";
 
 /// Base64 with optional padding, because some senders issue secrets without it.
 const SECRET_BASE64: GeneralPurpose = GeneralPurpose::new(
@@ -20,8 +25,11 @@ const SECRET_BASE64: GeneralPurpose = GeneralPurpose::new(
 /// A secret that cannot be used.
 #[derive(Debug, Error)]
 pub enum SecretError {
-    /// The secret is empty, or not valid Base64.
-    #[error("invalid webhook secret: expected {SECRET_PREFIX} followed by Base64, as issued by the sender")]
+    /// The secret is empty, or a secret of Standard Webhooks is not valid Base64.
+    #[error(
+        "invalid webhook secret: expected {SECRET_PREFIX} followed by Base64, as issued by the sender; for GitHub, use \
+         WebhookOptions::github"
+    )]
     Unreadable,
     /// There is no secret.
     #[error("no secret to verify webhook signatures: set secrets or secret_file")]
@@ -46,11 +54,12 @@ pub(crate) struct Keys(Vec<Hmac<Sha256>>);
 
 impl Keys {
     /// Parses secrets in the format in which senders issue them, such as `whsec_…`.
-    pub(crate) fn read<'a>(secrets: impl Iterator<Item = &'a str>) -> Result<Self, SecretError> {
+    pub(crate) fn read<'a>(
+        scheme: Scheme,
+        secrets: impl Iterator<Item = &'a str>,
+    ) -> Result<Self, SecretError> {
         let keys = secrets.map(|secret| {
-            let secret = secret.trim();
-            let encoded = secret.strip_prefix(SECRET_PREFIX).unwrap_or(secret);
-            let key = SECRET_BASE64.decode(encoded).ok().filter(|key| !key.is_empty());
+            let key = decode_secret(scheme, secret.trim()).filter(|key| !key.is_empty());
             let key = key.and_then(|key| Hmac::new_from_slice(&key).ok());
             key.ok_or(SecretError::Unreadable)
         });
@@ -61,25 +70,15 @@ impl Keys {
         self.0.is_empty()
     }
 
-    /// Returns the first key that matches a signature. Signatures are separated by spaces.
-    pub(crate) fn verify(
-        &self,
-        signatures: &str,
-        id: &str,
-        time: &str,
-        payload: &[u8],
-    ) -> Option<SigningKey> {
-        let signatures = signatures
-            .split(' ')
-            .filter_map(|signature| signature.strip_prefix(SIGNATURE_PREFIX))
-            .filter_map(|signature| STANDARD.decode(signature).ok());
-        let signatures: Vec<_> = signatures.collect();
+    pub(crate) fn first(&self) -> Option<SigningKey> {
+        self.0.first().cloned().map(SigningKey)
+    }
+
+    /// Returns the first key with which one of the signatures covers the prefix, followed by the payload.
+    pub(crate) fn verify(&self, signatures: &[Vec<u8>], prefix: &str, payload: &[u8]) -> Option<SigningKey> {
         let key = self.0.iter().find(|&key| {
             // Hashes the content once for each key, and not for each signature.
-            let mut signed = key.clone();
-            for part in [id.as_bytes(), b".", time.as_bytes(), b".", payload] {
-                signed.update(part);
-            }
+            let signed = key.clone().chain_update(prefix).chain_update(payload);
             signatures
                 .iter()
                 .any(|signature| signed.clone().verify_slice(signature).is_ok())
@@ -88,44 +87,32 @@ impl Keys {
     }
 }
 
+fn decode_secret(scheme: Scheme, secret: &str) -> Option<Vec<u8>> {
+    match scheme {
+        Scheme::Standard if !secret.starts_with(POLAR_PREFIX) => {
+            // Supabase puts the version of the signature in front.
+            let secret = secret.strip_prefix(SIGNATURE_PREFIX).unwrap_or(secret);
+            SECRET_BASE64
+                .decode(secret.strip_prefix(SECRET_PREFIX).unwrap_or(secret))
+                .ok()
+        }
+        // Stripe's secrets begin with `whsec_`, too, but the whole text is the key.
+        Scheme::Standard | Scheme::Stripe | Scheme::GitHub => Some(secret.into()),
+    }
+}
+
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 
-    const SECRET: &str = "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw";
-    const SIGNATURE: &str = "v1,g0hM9SsE+OTPJTGt/tmIKtSyZlE3uFJELVlNIOLJ1OE=";
-    const ID: &str = "msg_p5jXN8AQM9LWM0D4loKWxJek";
-    const TIME: &str = "1614265330";
-    const PAYLOAD: &[u8] = br#"{"test": 2432232314}"#;
-
-    #[test]
-    fn a_signature_covers_id_time_and_content() {
-        let keys = Keys::read(["whsec_AAAA", SECRET].into_iter()).unwrap();
-        let several = format!("v1,AAAA v1a,{} {SIGNATURE}", &SIGNATURE[3..]);
-        for signatures in [SIGNATURE, &several] {
-            assert!(
-                keys.verify(signatures, ID, TIME, PAYLOAD).is_some(),
-                "{signatures}"
-            );
-        }
-        assert!(keys.verify(SIGNATURE, "msg", TIME, PAYLOAD).is_none());
-        assert!(keys.verify(SIGNATURE, ID, "1614265331", PAYLOAD).is_none());
-        assert!(keys.verify(SIGNATURE, ID, TIME, b"{}").is_none());
-        for signatures in ["", "v1,", &SIGNATURE[3..], &SIGNATURE[..20], "v2,AAAA"] {
-            assert!(
-                keys.verify(signatures, ID, TIME, PAYLOAD).is_none(),
-                "{signatures}"
-            );
-        }
-        let others = Keys::read(["whsec_AAAA"].into_iter()).unwrap();
-        assert!(others.verify(SIGNATURE, ID, TIME, PAYLOAD).is_none());
-    }
-
     #[test]
     fn an_unreadable_secret_is_refused_without_showing_it() {
         for secret in ["whsec_", "whsec_%%", "hush!"] {
-            let error = Keys::read([secret].into_iter()).err().unwrap().to_string();
+            let error = Keys::read(Scheme::Standard, [secret].into_iter())
+                .err()
+                .unwrap()
+                .to_string();
             assert!(!error.contains("hush") && !error.contains("%%"), "{error}");
         }
     }

@@ -211,6 +211,155 @@ async fn a_challenge_is_answered_with_the_signing_key_and_not_delivered() {
     assert!(subscriber.receive().now_or_never().is_none());
 }
 
+/// A request with these headers, each of which ends with a line break.
+fn post(headers: &str, payload: &str) -> Vec<u8> {
+    let length = payload.len();
+    format!("POST /payments HTTP/1.1\r\nhost: shop\r\nconnection: close\r\ncontent-length: {length}\r\n{headers}\r\n{payload}").into()
+}
+
+/// Sends a request that has to succeed, and returns its message.
+async fn deliver(address: SocketAddr, subscriber: &mut WebhookSubscriber, request: &[u8]) -> Message {
+    let accepted = async {
+        let response = send(address, request).await;
+        assert_eq!(response.0, 204, "{response:?}");
+    };
+    tokio::join!(accepted, settle(subscriber)).1
+}
+
+async fn assert_refused(address: SocketAddr, request: &[u8], status: u16, reason: &str) {
+    let response = timeout(TIMEOUT, send(address, request)).await.unwrap();
+    assert!(
+        response.0 == status && response.1.contains(reason),
+        "{reason}: {response:?}"
+    );
+}
+
+#[tokio::test]
+async fn an_unsigned_challenge_is_answered_with_the_first_secret() {
+    let secrets = ["whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw", "whsec_AAAA"];
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("secrets");
+    fs::write(&file, secrets.join("\n")).unwrap();
+    let mut from_file = WebhookOptions::new::<String>("payments", []);
+    from_file.secret_file = Some(file);
+    let request = post(
+        "webhook-challenge: 0njH7N3kV5eXPB+/eh+eoA2Ahvz2JgNp0iC/BLOl6yM=\r\n",
+        "",
+    );
+    let header = "webhook-challenge-response: v1,2WoO4Z1kjgoudcvk4PX/8LDD6FNJDEUHMtYqZpNx/FA=\r\n";
+    for options in [WebhookOptions::new("payments", secrets), from_file] {
+        let (address, mut subscriber) = serve(options).await;
+        let (status, response) = send(address, &request).await;
+        assert!(status == 204 && response.contains(header), "{response}");
+        assert!(subscriber.receive().now_or_never().is_none());
+    }
+    let (address, _subscriber) = serve(WebhookOptions::stripe("payments", secrets)).await;
+    assert_refused(address, &request, 400, "Stripe-Signature").await;
+}
+
+#[tokio::test]
+async fn secrets_are_accepted_as_senders_issue_them() {
+    let mut options = WebhookOptions::new("payments", [&format!("v1,{}", secret(KEY)), "polar_whs_a1B2"]);
+    options.answer_within = Duration::MAX;
+    let (address, mut subscriber) = serve(options).await;
+    for key in [KEY, b"polar_whs_a1B2"] {
+        deliver(address, &mut subscriber, &request("msg_1", key, 0, PAYLOAD)).await;
+    }
+}
+
+/// A request as Stripe signs it, at a time that is this many seconds ago.
+fn from_stripe(secret: &str, age: u64, payload: &str) -> String {
+    let time = SystemTime::UNIX_EPOCH.elapsed().unwrap().as_secs() - age;
+    let mac = Hmac::<Sha256>::new_from_slice(secret.as_bytes()).unwrap();
+    let signature = hex::encode(
+        mac.chain_update(format!("{time}.{payload}"))
+            .finalize()
+            .into_bytes(),
+    );
+    let headers = format!(
+        "Content-Type: application/json; charset=utf-8\r\ntracestate: a=1\r\nStripe-Signature: t={time},v1=00,v1={signature},v0=00\r\n"
+    );
+    String::from_utf8(post(&headers, payload)).unwrap()
+}
+
+#[tokio::test]
+async fn stripe_events_are_verified_and_identified_by_their_id() {
+    const SECRET: &str = "whsec_test_secret";
+    const EVENT: &str = r#"{"data": {"object": {"id": "ch_1"}}, "id": "evt_1", "type": "charge.succeeded"}"#;
+    let mut options = WebhookOptions::stripe("payments", ["whsec_old", SECRET]);
+    options.answer_within = Duration::MAX;
+    let (address, mut subscriber) = serve(options).await;
+    let good = from_stripe(SECRET, 0, EVENT);
+    let message = deliver(address, &mut subscriber, good.as_bytes()).await;
+    assert_eq!((&*message.id, &*message.kind), ("evt_1", "charge.succeeded"));
+    assert_eq!(message.payload, EVENT);
+    assert_eq!(
+        message.content_type.as_deref(),
+        Some("application/json; charset=utf-8")
+    );
+    assert_eq!(message.headers["tracestate"], "a=1");
+    let retry = from_stripe("whsec_old", 100, EVENT);
+    assert_eq!(deliver(address, &mut subscriber, retry.as_bytes()).await, message);
+
+    for (request, status, reason) in [
+        (from_stripe("whsec_other", 0, EVENT), 401, "no signature"),
+        (good.replace("evt_1", "evt_2"), 401, "no signature"),
+        (good.replace("v1=", "v0="), 401, "no signature"),
+        (good.replace(": t=", ": x="), 400, "Stripe-Signature"),
+        (from_stripe(SECRET, 400, EVENT), 400, "check both clocks"),
+        (from_stripe(SECRET, 0, "{}"), 400, "with an id"),
+        (
+            good.replace("Stripe-Signature", "X-Hub-Signature-256"),
+            400,
+            "WebhookOptions::github",
+        ),
+    ] {
+        assert_refused(address, request.as_bytes(), status, reason).await;
+    }
+    assert!(subscriber.receive().now_or_never().is_none());
+    let (address, _subscriber) = serve(WebhookOptions::new("payments", [secret(KEY)])).await;
+    assert_refused(address, good.as_bytes(), 400, "WebhookOptions::stripe").await;
+}
+
+/// The secret, the payload and the signature are the test values of GitHub's page "Validating webhook deliveries".
+#[tokio::test]
+async fn github_deliveries_are_verified_and_identified_by_their_headers() {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("secrets");
+    fs::write(&file, "It's a Secret to Everybody\n").unwrap();
+    let mut options = WebhookOptions::github("repositories", ["an old secret"]);
+    options.secret_file = Some(file);
+    options.answer_within = Duration::MAX;
+    let (address, mut subscriber) = serve(options).await;
+    let good = "X-GitHub-Delivery: 72d3162e\r\nX-GitHub-Event: push\r\nContent-Type: text/plain\r\n\
+         X-Hub-Signature-256: sha256=757107ea0eb2509fc211221cce984b8a37570b6d7586c22c46f4379c8b043e17\r\n";
+    let payload = "Hello, World!";
+    let message = deliver(address, &mut subscriber, &post(good, payload)).await;
+    assert_eq!((&*message.id, &*message.kind), ("72d3162e", "push"));
+    assert_eq!(message.content_type.as_deref(), Some("text/plain"));
+    assert_eq!(message.payload, payload);
+
+    for (request, status, reason) in [
+        (post(good, "Hello, World?"), 401, "no signature"),
+        (post(&good.replace("043e17", ""), payload), 401, "no signature"),
+        (
+            post(&good.replace("-256", ""), payload),
+            400,
+            "X-Hub-Signature-256",
+        ),
+        (
+            post(&good.replace("-Delivery", ""), payload),
+            400,
+            "X-GitHub-Delivery",
+        ),
+    ] {
+        assert_refused(address, &request, status, reason).await;
+    }
+    assert!(subscriber.receive().now_or_never().is_none());
+    let error = webhooks(WebhookOptions::github("repositories", [" "])).err();
+    assert!(matches!(error, Some(SecretError::Unreadable)));
+}
+
 #[tokio::test]
 async fn a_request_is_refused_before_its_content_arrives() {
     let mut options = WebhookOptions::new("payments", [secret(KEY)]);
