@@ -4,7 +4,7 @@ use std::io;
 
 use clap::Subcommand;
 use clap::builder::NonEmptyStringValueParser;
-use unanimo_messages::saga::Instance;
+use unanimo_messages::saga::{Instance, Status};
 use unanimo_messages::{BoxError, Database, Dialect, MariaDbConnector, PostgresConnector};
 
 use crate::database::DatabaseArguments;
@@ -46,6 +46,10 @@ pub(crate) enum OperatorCommand {
         /// Retry all messages that wait for an operator, except unreadable ones.
         #[arg(long, conflicts_with = "id")]
         all: bool,
+        /// Repeat a saga's call although the external service may have forgotten its idempotency key. Ask the service first: if an earlier
+        /// attempt has taken effect, use `skip`.
+        #[arg(long, conflicts_with = "all")]
+        repeat_call: bool,
     },
     /// Continue a saga as if its step or compensation had succeeded. For work that was done by hand.
     Skip {
@@ -132,6 +136,22 @@ impl OperatorCommand {
                     (SagaId::Saga { .. }, false) => describe_saga(&id, &letters.saga(&id).await?.1),
                 };
                 print(&text)?;
+            }
+            Self::Retry {
+                id: Some(id),
+                repeat_call: true,
+                ..
+            } => {
+                let (sagas, saga) = letters.saga(&id).await?;
+                let id = printable(&id.to_string());
+                // Any other saga may have moved on to a call that the operator has not checked.
+                if saga.status != Status::NeedsOperator {
+                    return Err(
+                        format!("no call was repeated, because {id} does not need an operator").into(),
+                    );
+                }
+                sagas.repeat_call(&saga).await?;
+                print(&format!("{id}: the saga repeats {}\n", sagas::step(&saga)))?;
             }
             Self::Retry { id: Some(id), .. } => {
                 match &id {

@@ -7,6 +7,7 @@ mod command;
 mod operators;
 mod plan;
 mod record;
+mod state;
 mod step;
 mod tables;
 mod timer;
@@ -21,6 +22,7 @@ use tokio::select;
 use unanimo_sql::loan::Lender;
 use unanimo_sql::schema::{CONSUMER, SAGAS, Schema};
 use unanimo_sql::{BoxError, Connection, Database, Sql};
+use uuid::Uuid;
 
 use crate::consumer::{Consumer, ConsumerOptions};
 use crate::inbox::Inbox;
@@ -33,10 +35,11 @@ pub use operators::{Instance, SagaError, Sagas};
 use plan::Plan;
 pub use record::Status;
 use record::now;
+use state::encode;
 pub use step::{CallKeys, Progress, Step, StepFunction};
 pub use tables::{create_saga_tables, saga_tables};
 use timer::SagaTimer;
-use worker::{Worker, encode};
+use worker::Worker;
 
 /// Maximum bytes of the name of a saga, and of an id.
 const MAX_BYTES: usize = 128;
@@ -52,7 +55,8 @@ type MessageHandler<S> = Box<dyn Fn(&mut S, &Message) -> Result<(), BoxError> + 
 ///
 /// The state is stored as JSON between the steps. If an earlier version of the service has begun a saga, the current version continues it
 /// with its own steps, which it finds by name. So a new version must keep the names and the order of the steps, and the fields of the
-/// state. It may add steps, and fields with a default.
+/// state. It may add steps, compensations, and fields with a default. A process that lacks one of these leaves the saga to a process
+/// that has it.
 pub struct Saga<C, S> {
     name: String,
     plan: Plan<C, S>,
@@ -115,9 +119,7 @@ where
         }
     }
 
-    /// Keeps a saga for this long after its end, instead of 30 days. Until then no other saga can begin with its id. A later saga with
-    /// the same id calls external services with the same [idempotency keys](CallKeys), so the retention has to exceed the time for which
-    /// these services store the keys.
+    /// Keeps a saga for this long after its end, instead of 30 days. Until then no other saga can begin with its id.
     #[must_use]
     pub fn retention(self, retention: Duration) -> Self {
         Self { retention, ..self }
@@ -129,8 +131,8 @@ where
     ///
     /// # Errors
     ///
-    /// The saga has no steps, the id is empty, has a control character or more than 128 bytes, or the state has more than 8 MiB: nothing
-    /// was written. Or a statement has failed, and the transaction has to be rolled back.
+    /// The saga has no steps, the id is empty, has a control character or more than 128 bytes, or the state has more than 8 MiB or
+    /// cannot be read back from JSON: nothing was written. Or a statement has failed, and the transaction has to be rolled back.
     pub async fn begin(&self, sql: &mut impl Sql, id: &str, state: &S) -> Result<bool, BoxError> {
         if self.plan.0.is_empty() {
             return Err(format!("the saga {} has no steps: add them with Saga::step", self.name).into());
@@ -146,7 +148,8 @@ where
             .into());
         }
         let now = now();
-        let record = self.plan.begin(id, encode(state)?, now);
+        let nonce = Uuid::now_v7().simple().to_string();
+        let record = self.plan.begin(id, nonce, encode(state)?, now);
         let due = self.plan.due(&record, false, now);
         let is_new = tables::insert(sql, &self.name, &record, due).await?;
         if is_new {

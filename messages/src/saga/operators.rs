@@ -10,7 +10,7 @@ use unanimo_sql::{
 };
 
 use super::command::Command;
-use super::record::{Record, Status};
+use super::record::{Record, Status, now};
 use super::tables;
 use crate::dead_letters::{
     NEVER, command_ordering_key, connections, from_micros, message_ordering_key, retry_ordering_key,
@@ -137,13 +137,25 @@ impl<D: Database> Sagas<D> {
     }
 
     /// Retries the current step or compensation within about a second, with as many attempts as for a new one. Also retries the messages
-    /// that the saga has refused, and restarts a saga whose command was discarded.
+    /// that the saga has refused, and restarts a saga whose command was discarded. A call whose key may have expired is not made: the
+    /// saga stops again, until [`repeat_call`](Self::repeat_call) or [`skip`](Self::skip).
     ///
     /// # Errors
     ///
     /// [`SagaError::Unknown`], or a failure of the database.
     pub async fn retry(&self, id: &str) -> Result<(), SagaError> {
         self.send(id, Command::Run, None).await
+    }
+
+    /// As [`retry`](Self::retry), even if the [lifetime of the call's key](super::Step::key_lifetime) has passed. Ask the external service
+    /// first: if an earlier attempt has taken effect, this repeats the effect. The step or compensation in `seen` begins anew, and so do
+    /// its timeout and the lifetime of its key, which stays the same.
+    ///
+    /// # Errors
+    ///
+    /// As [`skip`](Self::skip).
+    pub async fn repeat_call(&self, seen: &Instance) -> Result<(), SagaError> {
+        self.send(&seen.id, Command::Run, Some(seen)).await
     }
 
     /// Continues as if the step or compensation in `seen` had succeeded, for example because an operator has done its work by
@@ -176,12 +188,19 @@ impl<D: Database> Sagas<D> {
             let refused = match found {
                 None => Some(SagaError::Unknown { id }),
                 // A message to an ended saga can still be retried.
-                Some(record) if record.is_over() && command != Command::Run => Some(SagaError::Ended { id }),
+                Some(record) if record.is_over() && (command != Command::Run || seen.is_some()) => {
+                    Some(SagaError::Ended { id })
+                }
                 Some(record) if seen.is_some_and(|seen| !seen.is_at(&record)) => Some(SagaError::Moved {
                     id,
                     step: record.step,
                 }),
                 Some(record) => {
+                    if command == Command::Run && seen.is_some() {
+                        let values = [Value::Integer(now()), Value::Text(&self.saga), Value::Text(&id)];
+                        let statement = tables::SET_SINCE.text(sql.dialect());
+                        sql.execute(statement, &values).await?;
+                    }
                     send_command(sql, &self.saga, &record, command).await?;
                     if command == Command::Run {
                         retry_ordering_key(sql, &self.saga, &message_ordering_key(&id)).await?;

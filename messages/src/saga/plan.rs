@@ -5,13 +5,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use unanimo_sql::BoxError;
 
-use super::record::{Record, Status};
+use super::record::{Manifest, Record, Status};
 use super::step::{Action, Step};
 use crate::dead_letters::NEVER;
 
 /// After this time the timer resends a command, because a broker may have lost it, or an operator may have discarded it. The timeout is
 /// long, because the backlog of a slow consumer may also delay a command. But a resent command may repeat a call, so the timeout stays
-/// below one day, a common retention of idempotency keys.
+/// below the default [lifetime of its key](Step::key_lifetime).
 pub(super) const RESEND_TIMEOUT: Duration = Duration::from_secs(12 * 60 * 60);
 
 /// The steps of a saga in this version of the service. A stored saga may have begun with another version.
@@ -19,8 +19,8 @@ pub(super) struct Plan<C, S>(pub(super) Vec<Step<C, S>>);
 
 impl<C, S> Plan<C, S> {
     /// A new saga, before its first step.
-    pub(super) fn begin(&self, id: &str, state: Bytes, now: i64) -> Record {
-        Record {
+    pub(super) fn begin(&self, id: &str, nonce: String, state: Bytes, now: i64) -> Record {
+        let mut record = Record {
             id: id.to_owned(),
             status: Status::Running,
             step: self.0.first().map_or_else(String::new, |step| step.name.clone()),
@@ -29,20 +29,64 @@ impl<C, S> Plan<C, S> {
             effects: Vec::new(),
             reason: None,
             state,
+            manifest: Some(Manifest {
+                nonce,
+                ..Manifest::default()
+            }),
+        };
+        self.update_manifest(&mut record);
+        record
+    }
+
+    /// Records this version's steps and compensations in a saga, so that an earlier version does not skip them.
+    pub(super) fn update_manifest(&self, record: &mut Record) {
+        let Some(manifest) = &mut record.manifest else {
+            return;
+        };
+        let names = self.0.iter().map(|step| &step.name);
+        manifest.ahead = match record.status {
+            Status::Running => names.skip_while(|name| **name != record.step).cloned().collect(),
+            _ => Vec::new(),
+        };
+        let compensated = self.0.iter().filter(|step| step.compensation.is_some());
+        manifest
+            .compensations
+            .extend(compensated.map(|step| step.name.clone()));
+    }
+
+    /// Fails if the saga has a step ahead that this version would skip.
+    pub(super) fn check_steps(&self, record: &Record) -> Result<(), BoxError> {
+        let mut ahead = record.manifest.iter().flat_map(|manifest| &manifest.ahead);
+        match ahead.find(|name| self.find(name).is_none()) {
+            Some(name) => Err(missing_error("step", name)),
+            None => Ok(()),
         }
+    }
+
+    /// Whether the next action is a call whose key the external service may have forgotten since an earlier attempt. No attempt is
+    /// recorded before it is made, so this assumes one at the earliest possible time. A call that has returned `Waiting` is exempt: it has
+    /// stored its result, and has asked to be called again.
+    pub(super) fn is_key_expired(&self, record: &Record, now: i64) -> bool {
+        let is_old = |step: &Step<C, S>| now >= after(record.since, step.key_lifetime);
+        matches!(self.action(record), Ok(Some(Action::Call(_))))
+            && !record.has_waited()
+            && self.find(&record.step).is_some_and(is_old)
     }
 
     pub(super) fn find(&self, name: &str) -> Option<&Step<C, S>> {
         self.0.iter().find(|step| step.name == name)
     }
 
-    /// The next action. None if the step has no compensation in this version, or needs none.
+    /// The next action. None if the step has no compensation, or needs none.
     pub(super) fn action(&self, record: &Record) -> Result<Option<&Action<C, S>>, BoxError> {
         let step = self
             .find(&record.step)
             .ok_or_else(|| unknown_step_error(record))?;
         Ok(match record.status {
             Status::Compensating if record.has_effect_only_if_call() && !step.is_call() => None,
+            Status::Compensating if step.compensation.is_none() && record.has_compensation(&step.name) => {
+                return Err(unknown_step_error(record));
+            }
             Status::Compensating => step.compensation.as_ref(),
             _ => Some(&step.run),
         })
@@ -111,7 +155,8 @@ impl<C, S> Plan<C, S> {
         record.since = now;
         while let Some(name) = record.effects.last() {
             // A step that this version does not define may have a compensation in another version.
-            if self.find(name).is_none_or(|step| step.compensation.is_some()) {
+            if record.has_compensation(name) || self.find(name).is_none_or(|step| step.compensation.is_some())
+            {
                 record.step.clone_from(name);
                 return;
             }
@@ -123,11 +168,14 @@ impl<C, S> Plan<C, S> {
 }
 
 fn unknown_step_error(record: &Record) -> BoxError {
-    let step = &record.step;
     let what = match record.status {
         Status::Compensating => "compensation of the step",
         _ => "step",
     };
+    missing_error(what, &record.step)
+}
+
+fn missing_error(what: &str, step: &str) -> BoxError {
     format!("this version of the service has no {what} {step:?}: run one that has it, and retry the saga")
         .into()
 }
@@ -163,7 +211,7 @@ mod tests {
 
     /// A saga at this step.
     fn at(plan: &Plan<(), ()>, step: &str) -> Record {
-        let mut record = plan.begin("42", Bytes::new(), 0);
+        let mut record = plan.begin("42", "7f".to_owned(), Bytes::new(), 0);
         while record.step != step {
             plan.finish(&mut record, 0).unwrap();
         }
@@ -206,7 +254,7 @@ mod tests {
         for (limit, waiting, working) in [(None, NEVER, lost), (Some(60), 60_000_000, 60_000_000)] {
             let mut plan = plan(&["pay"]);
             plan.0[0].limit = limit.map(Duration::from_secs);
-            let record = plan.begin("42", Bytes::new(), 0);
+            let record = plan.begin("42", "7f".to_owned(), Bytes::new(), 0);
             assert_eq!(plan.due(&record, true, 0), waiting);
             assert_eq!(plan.due(&record, false, 0), working);
         }
@@ -252,10 +300,10 @@ mod tests {
         let plan = plan(&["reserve", "charge"]);
         let mut record = at(&plan, "charge");
         let run = record.call_keys("checkout");
-        assert_eq!(run.call, "checkout/charge/42");
+        assert_eq!(run.call, "checkout/charge/7f/42");
         plan.fail(&mut record, "too late".to_owned(), 0);
         let compensation = record.call_keys("checkout");
-        assert_eq!(compensation.call, "checkout/charge:compensation/42");
+        assert_eq!(compensation.call, "checkout/charge:compensation/7f/42");
         assert_eq!((&run.step, &run.call), (&compensation.step, &compensation.step));
         record.id = "ä".repeat(60);
         assert!(record.call_keys("checkout").call.starts_with("sha256:"));

@@ -1,8 +1,10 @@
 //! The progress of a saga: its row in the service's database.
 
+use std::collections::BTreeSet;
 use std::time::SystemTime;
 
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 use unanimo_core::IdempotencyKey;
 
 use super::command::Command;
@@ -73,6 +75,22 @@ pub(super) struct Record {
     pub(super) reason: Option<String>,
     /// The service's state, as JSON.
     pub(super) state: Bytes,
+    /// None if the row has none. It then never gets one, because a call may already have used a key without a nonce.
+    pub(super) manifest: Option<Manifest>,
+}
+
+/// What all processes have to agree on about a saga, whichever version of the service they run.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Manifest {
+    /// Makes the saga's idempotency keys unique among all databases, and among the sagas that have had its id.
+    pub(super) nonce: String,
+    /// The current step and those after it, in the version that has last stored the saga. Empty unless the saga is running.
+    pub(super) ahead: Vec<String>,
+    /// The steps that have a compensation in any version that has stored the saga.
+    pub(super) compensations: BTreeSet<String>,
+    /// The [`Record::since`] of the last step or compensation that has returned `Waiting`.
+    pub(super) waited: Option<i64>,
 }
 
 impl Record {
@@ -129,11 +147,38 @@ impl Record {
         self.effects.last().is_some_and(|last| last.starts_with(IF_CALL))
     }
 
+    /// Whether some version of the service has a compensation for this step.
+    pub(super) fn has_compensation(&self, step: &str) -> bool {
+        self.manifest
+            .as_ref()
+            .is_some_and(|manifest| manifest.compensations.contains(step))
+    }
+
+    /// Records that the current step or compensation has returned `Waiting`.
+    pub(super) fn wait(&mut self) {
+        self.add_effect();
+        if let Some(manifest) = &mut self.manifest {
+            manifest.waited = Some(self.since);
+        }
+    }
+
+    /// Whether the current call has returned `Waiting`.
+    pub(super) fn has_waited(&self) -> bool {
+        match &self.manifest {
+            Some(manifest) => manifest.waited == Some(self.since),
+            None => self.status == Status::Running && self.effects.last() == Some(&self.step),
+        }
+    }
+
     /// The idempotency keys for a call of the current step or its compensation.
     pub(super) fn call_keys(&self, saga: &str) -> CallKeys {
         // Neither name has a slash or a colon, so the keys are unique.
         let key = |what: &str| {
-            let text = format!("{saga}/{}{what}/{}", self.step, self.id);
+            let (step, id) = (&self.step, &self.id);
+            let text = match &self.manifest {
+                Some(Manifest { nonce, .. }) => format!("{saga}/{step}{what}/{nonce}/{id}"),
+                None => format!("{saga}/{step}{what}/{id}"),
+            };
             match IdempotencyKey::new(&text) {
                 Ok(_) => text,
                 Err(_) => hash(&text),
@@ -174,6 +219,7 @@ mod tests {
                 effects: Vec::new(),
                 reason: None,
                 state: Bytes::new(),
+                manifest: None,
             };
             let skip = record.next_operator_revision();
             assert!(skip > record.revision);

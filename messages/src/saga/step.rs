@@ -6,6 +6,9 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use unanimo_sql::BoxError;
 
+/// The default of [`Step::key_lifetime`]: a day, which is common among external services, less a margin for clocks and slow requests.
+const KEY_LIFETIME: Duration = Duration::from_secs(23 * 60 * 60);
+
 /// The result of a step or a compensation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Progress {
@@ -31,7 +34,8 @@ impl Progress {
     }
 }
 
-/// The idempotency keys for a call to an external service, so that a retried call has no further effect.
+/// The idempotency keys for a call to an external service, so that a retried call has no further effect. No other saga has the same
+/// keys, even if it has the same name and id in another database, or at another time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CallKeys {
     /// The key of this call, equal in all attempts. A compensation's key differs from its step's. At most 128 printable ASCII
@@ -108,6 +112,7 @@ pub struct Step<C, S> {
     pub(super) run: Action<C, S>,
     pub(super) compensation: Option<Action<C, S>>,
     pub(super) limit: Option<Duration>,
+    pub(super) key_lifetime: Duration,
 }
 
 impl<C, S> Step<C, S> {
@@ -143,6 +148,7 @@ impl<C: 'static, S: 'static> Step<C, S> {
             run,
             compensation: None,
             limit: None,
+            key_lifetime: KEY_LIFETIME,
         }
     }
 
@@ -179,5 +185,13 @@ impl<C: 'static, S: 'static> Step<C, S> {
             limit: Some(limit),
             ..self
         }
+    }
+
+    /// Sets for how long the external service remembers an idempotency key, instead of 23 hours. The time counts from when the saga reaches
+    /// the step, or its compensation. A later attempt could repeat the effect of an earlier one, so the saga waits for an operator instead:
+    /// see [`Sagas::repeat_call`](super::Sagas::repeat_call). Use `Duration::MAX` for a call that is safe to repeat at any time.
+    #[must_use]
+    pub fn key_lifetime(self, key_lifetime: Duration) -> Self {
+        Self { key_lifetime, ..self }
     }
 }

@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
 use unanimo_sql::loan::Loan;
 use unanimo_sql::schema::SAGAS;
 use unanimo_sql::{BoxError, Connection, Dialect, Row, Sql, Statement, Value};
 
 use super::plan::after;
-use super::record::{Record, Status};
+use super::record::{Manifest, Record, Status};
 
 /// The table of sagas, as SQL for a migration. Sagas also need [`consumer_tables`](crate::consumer_tables) and those of the
 /// [outbox](crate::Outbox::migration).
@@ -25,7 +26,7 @@ pub async fn create_saga_tables(sql: &mut impl Sql) -> Result<(), BoxError> {
 }
 
 const INSERT_POSTGRES: &str = "insert into unanimo_sagas (saga, id, status, step, since, revision, effects, state, due) \
-     values ($1, $2, 'running', $3, $4, 0, '[]', $5, $6) on conflict (saga, id) do nothing";
+     values ($1, $2, 'running', $3, $4, 0, $5, $6, $7) on conflict (saga, id) do nothing";
 
 /// A durability barrier for a duplicate insert. The row lock is written to the WAL, so the commit waits until the synchronous standbys have
 /// the saga, whose own commit may have been interrupted.
@@ -33,7 +34,7 @@ const CONFIRM_POSTGRES: &str = "select from unanimo_sagas where saga = $1 and id
 
 /// MariaDB reports two changed rows if the saga existed.
 const INSERT_MARIADB: &str = "insert into unanimo_sagas (saga, id, status, step, since, revision, effects, state, due) \
-     values (?, ?, 'running', ?, ?, 0, '[]', ?, ?) on duplicate key update begun = begun + 1";
+     values (?, ?, 'running', ?, ?, 0, ?, ?, ?) on duplicate key update begun = begun + 1";
 
 /// A query that locks a saga, with the columns that [`read`] expects. PostgreSQL's lock does not conflict with [`CONFIRM_POSTGRES`], so a
 /// duplicate `begin` neither blocks a step nor deadlocks with it.
@@ -57,6 +58,10 @@ static UPDATE: Statement = Statement::new(
 
 static SET_EFFECTS: Statement =
     Statement::new("update unanimo_sagas set effects = $1 where saga = $2 and id = $3");
+
+/// Begins the current step anew.
+pub(super) static SET_SINCE: Statement =
+    Statement::new("update unanimo_sagas set since = $1 where saga = $2 and id = $3");
 
 /// Raises the revision, which makes earlier commands outdated.
 pub(super) static SET_REVISION: Statement =
@@ -135,6 +140,29 @@ pub(super) static LIST_STOPPED: Statement = select!(
 pub(super) static NEXT_NAME: Statement =
     Statement::new("select saga from unanimo_sagas where saga > $1 order by saga limit 1");
 
+/// The JSON in the column `effects`.
+///
+/// The manifest is here, and not in a column of its own, so that a process that knows no manifests fails to read the row. It would
+/// otherwise call with keys that lack the nonce, and another process would repeat that call with other keys.
+#[derive(Deserialize, Serialize)]
+#[serde(untagged)]
+enum EffectsColumn {
+    Plain(Vec<String>),
+    WithManifest {
+        effects: Vec<String>,
+        manifest: Manifest,
+    },
+}
+
+fn encode_effects(record: &Record) -> Result<String, BoxError> {
+    let effects = record.effects.clone();
+    let column = match record.manifest.clone() {
+        Some(manifest) => EffectsColumn::WithManifest { effects, manifest },
+        None => EffectsColumn::Plain(effects),
+    };
+    Ok(serde_json::to_string(&column)?)
+}
+
 /// Adds a saga before its first step. Returns false if there is one with this id.
 pub(super) async fn insert(
     sql: &mut impl Sql,
@@ -146,11 +174,13 @@ pub(super) async fn insert(
         Dialect::Postgres => INSERT_POSTGRES,
         Dialect::MariaDb => INSERT_MARIADB,
     };
+    let effects = encode_effects(record)?;
     let values = [
         Value::Text(saga),
         Value::Text(&record.id),
         Value::Text(&record.step),
         Value::Integer(record.since),
+        Value::Text(&effects),
         Value::Bytes(&record.state),
         Value::Integer(due),
     ];
@@ -207,7 +237,7 @@ pub(super) async fn update(
     record: &Record,
     due: i64,
 ) -> Result<(), BoxError> {
-    let effects = serde_json::to_string(&record.effects)?;
+    let effects = encode_effects(record)?;
     let values = [
         Value::Text(record.status.name()),
         Value::Text(&record.step),
@@ -237,7 +267,7 @@ pub(super) async fn commit_effects(
     saga: &str,
     record: &Record,
 ) -> Result<(), BoxError> {
-    let effects = serde_json::to_string(&record.effects)?;
+    let effects = encode_effects(record)?;
     let values = [Value::Text(&effects), Value::Text(saga), Value::Text(&record.id)];
     let statement = SET_EFFECTS.text(loan.dialect());
     loan.commit_with(statement, &values).await
@@ -253,14 +283,24 @@ pub(super) fn read(row: &Row) -> Result<Record, BoxError> {
             text(1)
         )
     })?;
+    let (effects, manifest) = match serde_json::from_str(&text(5)) {
+        Ok(EffectsColumn::Plain(effects)) => (effects, None),
+        Ok(EffectsColumn::WithManifest { effects, manifest }) => (effects, Some(manifest)),
+        Err(_) => {
+            let id = text(0);
+            let cause = "it was written by a later version of unanimo-messages";
+            return Err(format!("the saga {id} has effects in an unknown format: {cause}").into());
+        }
+    };
     Ok(Record {
         id: text(0),
         status,
         step: text(2),
         since: row.integer(3),
         revision: row.integer(4),
-        effects: serde_json::from_str(&text(5))?,
+        effects,
         reason: row.text(6),
         state: row.bytes(7).unwrap_or_default(),
+        manifest,
     })
 }

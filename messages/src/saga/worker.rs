@@ -18,13 +18,13 @@ use super::Saga;
 use super::command::Command;
 use super::plan::after;
 use super::record::{Record, Status, now};
+use super::state::{decode, encode};
 use super::step::{Action, Progress};
 use super::tables;
 use crate::consumer::{PermanentError, guard};
 use crate::dead_letters::{command_ordering_key, excerpt, is_retry_requested};
 use crate::inbox::{Inbox, Mark};
 use crate::message::Message;
-use crate::outbox::MAX_PAYLOAD;
 
 /// Timeout for checking whether a failed step has committed. The check waits for the step's session, which may still be running a
 /// statement.
@@ -49,7 +49,17 @@ impl<D: Database, S: Serialize + DeserializeOwned + Send + 'static> Worker<D, S>
         };
         let plan = &self.saga.plan;
         let command = Command::read(message);
+        // The steps ahead do not matter to a saga that is cancelled. Any other message waits for a process that has them.
+        if !matches!(command, Some((Command::Compensate, _)))
+            && let Err(error) = plan.check_steps(&record)
+        {
+            loan.roll_back().await;
+            return Err(error);
+        }
         match command {
+            Some((Command::Run, _)) if plan.is_key_expired(&record, now()) => {
+                return self.stop_late_call(loan, record).await;
+            }
             Some((Command::Run, _)) => return self.run(message, loan, record).await,
             Some((Command::Skip, _)) => plan.finish(&mut record, now())?,
             Some((Command::Compensate, _)) if record.status == Status::Running => {
@@ -163,6 +173,23 @@ impl<D: Database, S: Serialize + DeserializeOwned + Send + 'static> Worker<D, S>
         }
     }
 
+    /// Stops a locked saga until an operator intervenes, because its call could take effect twice. After the deadline, abandons the step
+    /// instead.
+    async fn stop_late_call(&self, loan: Loan<D::Connection>, record: Record) -> Result<(), BoxError> {
+        if now() >= self.saga.plan.deadline(&record) {
+            let reason = format!("step {} timed out", record.step);
+            return self.conclude(loan, record, Err(reason.into()), true).await;
+        }
+        loan.roll_back().await;
+        let (saga, id) = (&self.saga.name, &record.id);
+        let key = record.call_keys(saga).call;
+        Err(PermanentError(format!(
+            "the call is not retried, because the external service may have forgotten its idempotency key {key} (Step::key_lifetime): ask \
+             the service whether the call has taken effect; if it has, skip saga/{saga}/{id}, and otherwise retry it with --repeat-call"
+        ))
+        .into())
+    }
+
     /// Locks the saga if its step has committed the transaction itself: the command is marked, but the saga has not changed.
     async fn lock_if_committed(
         &self,
@@ -228,7 +255,7 @@ impl<D: Database, S: Serialize + DeserializeOwned + Send + 'static> Worker<D, S>
                         plan.fail(&mut record, excerpt(&reason).into_owned(), now());
                     }
                     Progress::Waiting => {
-                        record.add_effect();
+                        record.wait();
                         if is_late {
                             let reason = format!("step {} timed out", record.step);
                             plan.fail(&mut record, reason, now());
@@ -293,10 +320,11 @@ impl<D: Database, S: Serialize + DeserializeOwned + Send + 'static> Worker<D, S>
     async fn save(
         &self,
         mut loan: Loan<D::Connection>,
-        record: Record,
+        mut record: Record,
         is_waiting: bool,
     ) -> Result<(), BoxError> {
         let saga = &self.saga;
+        saga.plan.update_manifest(&mut record);
         let due = match record.is_over() {
             true => after(record.since, saga.retention),
             false => saga.plan.due(&record, is_waiting, now()),
@@ -308,22 +336,5 @@ impl<D: Database, S: Serialize + DeserializeOwned + Send + 'static> Worker<D, S>
                 .await?;
         }
         loan.commit().await
-    }
-}
-
-fn decode<S: DeserializeOwned>(state: &Bytes) -> Result<S, BoxError> {
-    serde_json::from_slice(state)
-        .map_err(|error| format!("this version of the service cannot read the saga's state: {error}").into())
-}
-
-/// The state as it is stored.
-pub(super) fn encode(state: &impl Serialize) -> Result<Bytes, BoxError> {
-    let state = serde_json::to_vec(state)?;
-    match state.len() {
-        0..=MAX_PAYLOAD => Ok(state.into()),
-        bytes => Err(format!(
-            "the saga's state has {bytes} bytes, and the limit is {MAX_PAYLOAD}: store the content elsewhere, and keep a reference to it"
-        )
-        .into()),
     }
 }

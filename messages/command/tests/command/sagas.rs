@@ -97,6 +97,45 @@ async fn operators_skip_a_step_or_compensate_its_saga() {
     wait_until("an empty list", async || list(&world.url).await.is_empty()).await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn operators_repeat_a_call_whose_key_may_have_expired() {
+    const CHARGES: &str = "charges";
+    let world = World::new(Dialect::Postgres, "saga_late_call").await;
+    let mut sql = world.connect().await;
+    Outbox::create_tables(&mut sql).await.unwrap();
+    create_saga_tables(&mut sql).await.unwrap();
+    create_stream(&SERVER.url(), CHARGES, Config::default()).await;
+    let _relay = RelayProcess::start(&world.url);
+    let charge = async |_: CallKeys, _: &mut u32| -> Result<Progress, BoxError> { Ok(Progress::Done) };
+    let charges: Arc<Saga<Session, u32>> = Arc::new(Saga::new(CHARGES).step(Step::call("charge", charge)));
+    sql.begin().await.unwrap();
+    assert!(charges.begin(&mut sql, "1", &7).await.unwrap());
+    sql.commit().await.unwrap();
+    world
+        .run("update unanimo_sagas set since = since - 86400000000")
+        .await;
+    let repeat = ["retry", "saga/charges/1", "--repeat-call"];
+    let early = run(&world.url, &repeat).await;
+    assert!(early.error.contains("does not need an operator"), "{early:?}");
+
+    let subscriber = NatsSubscriber::new(options(&SERVER.url()), CHARGES, CHARGES);
+    // The task ends with the test.
+    tokio::spawn(charges.run(
+        subscriber,
+        world.database.clone(),
+        ConsumerOptions::default(),
+        pending(),
+    ));
+    let sagas = Sagas::new(world.database.clone(), CHARGES);
+    let status = async || sagas.state("1").await.unwrap().unwrap().status;
+    wait_until("the stop", async || status().await == Status::NeedsOperator).await;
+    let shown = run(&world.url, &["show", "saga/charges/1"]).await.output;
+    assert!(shown.contains("--repeat-call"), "{shown}");
+    let repeated = run(&world.url, &repeat).await;
+    assert_eq!(repeated.code, Some(0), "{repeated:?}");
+    wait_until("the end", async || status().await == Status::Finished).await;
+}
+
 async fn deliver(_: &mut Session, _: &mut u32) -> Result<Progress, BoxError> {
     Ok(Progress::Waiting)
 }

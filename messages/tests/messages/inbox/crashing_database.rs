@@ -19,6 +19,7 @@ pub(crate) struct CrashingDatabase {
 /// Counts the calls of a process, and stops it at the last one.
 struct CallLimit {
     calls: AtomicU32,
+    logins: AtomicU32,
     /// The number of the last call. The server executes it, but the process never receives the answer.
     last: u32,
     over: Notify,
@@ -39,6 +40,7 @@ impl CrashingDatabase {
             database: database.clone(),
             limit: Arc::new(CallLimit {
                 calls: AtomicU32::new(0),
+                logins: AtomicU32::new(0),
                 last,
                 over: Notify::new(),
             }),
@@ -47,6 +49,10 @@ impl CrashingDatabase {
 
     pub(crate) fn calls(&self) -> u32 {
         self.limit.calls.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn logins(&self) -> u32 {
+        self.limit.logins.load(Ordering::Relaxed)
     }
 
     /// Waits until the process has made its last call, and can be killed.
@@ -60,6 +66,7 @@ impl Database for CrashingDatabase {
 
     async fn connect(&self) -> Result<CrashingSession, BoxError> {
         let session = self.database.connect().await?;
+        self.limit.logins.fetch_add(1, Ordering::Relaxed);
         self.limit.count_call().await;
         let limit = Arc::clone(&self.limit);
         Ok(CrashingSession { session, limit })

@@ -56,7 +56,15 @@ pub(crate) struct Order {
     pub(crate) log: Vec<String>,
     is_paid: bool,
     #[serde(default)]
-    rates: Vec<f64>,
+    pub(crate) rates: Vec<f64>,
+    #[serde(default)]
+    parcels: Vec<Parcel>,
+}
+
+#[derive(Clone, Deserialize, Serialize)]
+#[serde(tag = "by")]
+enum Parcel {
+    Van { weight: u32 },
 }
 
 pub(crate) type Checkout = Saga<CrashingSession, Order>;
@@ -141,6 +149,44 @@ async fn floats_keep_their_last_digit_between_steps() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn steps_share_their_logins() {
+    let write = async |sql: &mut CrashingSession, order: &mut Order| -> Result<Progress, BoxError> {
+        sql.run("insert into steps values (1)").await?;
+        order.log.push("write".to_owned());
+        Ok(Progress::Done)
+    };
+    let call = async |_: CallKeys, order: &mut Order| -> Result<Progress, BoxError> {
+        order.log.push("call".to_owned());
+        Ok(Progress::Done)
+    };
+    for shop in Shop::both("saga_logins").await {
+        shop.world
+            .run("create table steps (number bigint not null)")
+            .await;
+        let mut saga: Checkout = Saga::new("long");
+        for number in 0..20 {
+            saga = saga
+                .step(Step::new(&format!("write {number}"), write))
+                .step(Step::call(&format!("call {number}"), call));
+        }
+        let (saga, database) = (Arc::new(saga), shop.database());
+        let options = ConsumerOptions {
+            parallel: 2,
+            ..quick()
+        };
+        let process = shop.run(&saga, "long", database.clone(), options);
+        assert!(shop.begin(&saga, "42").await);
+        assert_eq!(
+            wait_for(&shop.sagas("long"), "42", Status::Finished).await.len(),
+            40
+        );
+        process.abort();
+        // The consumer and the timer have connections of their own.
+        assert!(database.logins() <= 12, "{} logins", database.logins());
+    }
+}
+
 /// The idempotency keys of all calls to a payment provider, which ignores duplicates.
 type Calls = Arc<Mutex<Vec<String>>>;
 
@@ -219,10 +265,10 @@ async fn crash(shop: &Shop, calls: &Calls, number: u32, last: u32) -> u32 {
     session.commit().await.unwrap();
 
     let sagas = shop.sagas(&name);
-    let refund = format!("{name}/charge:compensation/42");
+    let refund = format!("{name}/charge:compensation/");
     let is_over = async || {
         // Queries the database only after the last compensation, to keep the test fast.
-        let is_refunded = calls.lock().unwrap().contains(&refund);
+        let is_refunded = calls.lock().unwrap().iter().any(|key| key.starts_with(&refund));
         is_refunded && sagas.state("42").await.unwrap().unwrap().status == Status::Compensated
     };
     let crashing = CrashingDatabase::new(&shop.world.database, last);

@@ -163,7 +163,8 @@ async fn sagas_continue_with_their_keys(database: &impl Connector, server: &Serv
     send(database, SAGA, "waiting", "delivered").await;
     for id in ["charging", "refunding"] {
         assert_eq!(state(id).await.status, Status::NeedsOperator);
-        sagas.retry(id).await.unwrap();
+        // The stored calls are older than the lifetime of their keys.
+        sagas.repeat_call(&state(id).await).await.unwrap();
     }
     for id in ["begun", "charging", "finished", "new", "refunding", "waiting"] {
         let (status, effects) = match id {
