@@ -5,7 +5,7 @@ use std::fmt;
 
 use bytes::Bytes;
 use redis::{Cmd, Value};
-use unanimo_messages::{Message, Unreadable};
+use unanimo_messages::{Message, RawMessage, Unreadable};
 
 const PREFIX: &str = "ce-";
 /// CloudEvents' name for the payload.
@@ -46,10 +46,11 @@ impl fmt::Display for EntryId {
 pub(crate) fn append(message: &Message) -> Cmd {
     let mut command = redis::cmd("XADD");
     command.arg(&message.topic).arg("*");
+    // The payload comes first, because a header may have the same name.
+    command.arg(DATA).arg(&message.payload[..]);
     for (name, value) in message.headers(PREFIX) {
         command.arg(name).arg(value);
     }
-    command.arg(DATA).arg(&message.payload[..]);
     command
 }
 
@@ -105,18 +106,48 @@ impl Entry {
     pub(crate) fn message(self, topic: &str) -> Option<Result<Message, Unreadable>> {
         let mut fields = self.fields?;
         let data = fields.iter().position(|(name, _)| name == DATA);
-        let payload = data.map_or(Bytes::new(), |at| fields.swap_remove(at).1.into());
-        let header = |name: &str| {
-            let (_, value) = fields.iter().find(|(other, _)| other == name)?;
-            String::from_utf8(value.clone()).ok()
-        };
-        let read = Message::from_headers(PREFIX, topic, payload.clone(), header);
-        Some(read.map_err(|reason| Unreadable {
-            reason,
-            id: self.id.to_string(),
-            topic: topic.to_owned(),
-            payload,
-            ..Unreadable::default()
-        }))
+        let payload = data.map_or(Bytes::new(), |at| fields.remove(at).1.into());
+        let (mut headers, mut binary) = (Vec::new(), None);
+        for (name, value) in fields {
+            match String::from_utf8(value) {
+                Ok(value) => headers.push((name, value)),
+                Err(_) if is_interpreted(&name) => binary = Some(name),
+                // Other producers may have binary fields of their own, for which a message has no place.
+                Err(_) => {}
+            }
+        }
+        let (position, topic) = (self.id.to_string(), topic.to_owned());
+        Some(match binary {
+            Some(name) => Err(Unreadable {
+                reason: format!("the field {name} is not UTF-8"),
+                id: position,
+                topic,
+                key: None,
+                headers: headers
+                    .into_iter()
+                    .map(|(name, value)| (name.to_ascii_lowercase(), value))
+                    .collect(),
+                payload,
+            }),
+            // The id of an entry identifies no message: a producer that retries gets a new one.
+            None => RawMessage {
+                position,
+                topic,
+                headers,
+                payload,
+                ..RawMessage::default()
+            }
+            .parse(PREFIX),
+        })
     }
+}
+
+/// Whether a field affects how the message is read.
+fn is_interpreted(name: &str) -> bool {
+    let name = name.to_ascii_lowercase();
+    name.starts_with(PREFIX)
+        || matches!(
+            &*name,
+            "content-type" | "traceparent" | "tracestate" | "unanimo-transaction"
+        )
 }

@@ -19,14 +19,13 @@
 //! # }
 //! ```
 //!
-//! # What Redis may lose
+//! # Durability
 //!
-//! A confirmed message is durable only with `appendonly yes` and `appendfsync always`. With `everysec` a failure of the machine loses the
-//! messages of the last second, and without `appendonly` a restart loses everything since the last snapshot. After a failover, messages
-//! that were not replicated yet are missing. The eviction policies `allkeys-*` remove whole streams.
+//! The publisher needs a server with `appendonly yes`, `appendfsync always`, and no eviction policy `allkeys-*`. Until then messages wait
+//! in the outbox, as they do while the server is full. After a failover, messages that were not replicated yet are missing.
 //!
-//! This crate never trims a stream: consumed messages stay until the operator removes them with `XTRIM`, which also removes unread ones.
-//! A full server refuses messages, which then wait in the outbox.
+//! This crate never trims a stream: consumed messages stay until the operator removes them with `XTRIM`. If that removes unconsumed ones,
+//! the subscriber stops, and names the command that lets it continue.
 //!
 //! Left out: Redis Cluster, Sentinel, and sharing a topic between the processes of a service, which would process its messages out of
 //! order.
@@ -42,6 +41,7 @@ mod publisher;
 mod reader;
 mod scripts;
 mod session;
+mod settings;
 mod source;
 mod subscriber;
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use redis::{RedisError, Value};
 use tokio::time::sleep;
 use unanimo_messages::Delivery;
-use unanimo_messages::broker::{DeliverySender, Failure, Start, redelivery_time};
+use unanimo_messages::broker::{DeliverySender, Failure, Start, redelivery_time, unread_messages_lost};
 
 use crate::entry::{Entry, EntryId};
 use crate::scripts::TakeReply;
@@ -67,17 +67,6 @@ impl Reader {
         find_group(&connection, &source, self.has_subscribed).await?;
         self.has_subscribed = true;
         consumer.delete_dead_consumers(&connection).await.map_err(fail)?;
-        // Once per connection, because `XINFO STREAM` copies two whole messages.
-        let lost = consumer.count_lost(&connection).await.map_err(fail)?;
-        if lost > 0 {
-            let name = &source.name;
-            tracing::error!(
-                topic,
-                name,
-                at_least = lost,
-                "messages lost: they were removed from the stream before they were read"
-            );
-        }
 
         let mut received = EntryId::default();
         let deadline =
@@ -89,11 +78,20 @@ impl Reader {
                 .await
                 .map_err(fail)?
             {
-                TakeReply::Entries(entries, removed) => {
+                TakeReply::PendingLost(ids) => return Err(pending_lost(&source, &ids)),
+                TakeReply::UnreadLost { count, last, removed } => {
+                    let command = format!(
+                        "XGROUP SETID {topic} {} {last} ENTRIESREAD {removed}",
+                        source.name
+                    );
+                    return Err(unread_messages_lost(
+                        topic,
+                        &format!("at least {count} after the id {last}"),
+                        &command,
+                    ));
+                }
+                TakeReply::Entries(entries) => {
                     self.is_standby = false;
-                    for id in removed {
-                        report_removed(topic, &id);
-                    }
                     received = entries.iter().map(|entry| entry.id).fold(received, Ord::max);
                     self.deliver(entries).await?;
                 }
@@ -132,9 +130,7 @@ impl Reader {
                 continue;
             };
             let Some(message) = entry.message(&source.topic) else {
-                report_removed(&source.topic, &id);
-                source.acknowledge(&[id]).await?;
-                continue;
+                return Err(pending_lost(source, &id));
             };
             let receipt = RedisReceipt(hold);
             // An error means that the subscriber was dropped, which ends this task.
@@ -171,12 +167,10 @@ async fn find_group(connection: &Connection, source: &Source, has_subscribed: bo
     }
 }
 
-fn report_removed(topic: &str, id: &str) {
-    tracing::error!(
-        topic,
-        id,
-        "message lost: it was removed from the stream before it was consumed"
-    );
+fn pending_lost(source: &Source, ids: &str) -> Failure {
+    let (topic, name) = (&source.topic, &source.name);
+    let lost = "they were delivered, but removed before their acknowledgement";
+    unread_messages_lost(topic, lost, &format!("XACK {topic} {name} {ids}"))
 }
 
 async fn extend_deadlines(source: &Source) {

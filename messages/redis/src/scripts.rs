@@ -1,6 +1,6 @@
 //! Lua scripts for steps that have to be atomic.
 
-use redis::{Cmd, RedisError, Value};
+use redis::{Cmd, RedisError};
 use unanimo_messages::broker::Room;
 
 use crate::entry::{Entry, EntryId, array, entries, text};
@@ -27,7 +27,25 @@ end
 /// The script reads messages one by one, because it has to limit the size of its reply, and learns a message's size only by reading it. If
 /// a reply were too large for the connection, the reader would request the same messages repeatedly. The script avoids `XAUTOCLAIM`, which
 /// in Redis 6.2 omits the id of a removed message.
+///
+/// The script takes no message that follows a lost one, and leaves the evidence in place, so that every process stops until an operator
+/// acts. A pending message is lost if the stream no longer has it; `XCLAIM` would forget it, so the script looks first. Unread messages are
+/// lost if the stream has removed more messages than the group has read, which Redis counts from version 7 on. Some versions neither log
+/// nor replicate the group's counter, so the script sets it after each read, and corrects it whenever the group has read everything.
 const TAKE: &str = r"
+local function decrement(digits)
+    local head, digit, zeros = string.match(digits, '^(%d-)([1-9])(0*)$')
+    return head .. (digit - 1) .. string.rep('9', #zeros)
+end
+local function exists(id)
+    local time, sequence = string.match(id, '(%d+)-(%d+)')
+    local before = sequence == '0' and decrement(time) .. '-18446744073709551615' or time .. '-' .. decrement(sequence)
+    local found = redis.call('XREAD', 'COUNT', 1, 'STREAMS', KEYS[1], before)
+    return found and found[1][2][1][1] == id
+end
+local function sortable(id)
+    return (string.gsub(id, '%d+', function(digits) return string.rep('0', 20 - #digits) .. digits end))
+end
 local stream, group, me, deadline = KEYS[1], ARGV[1], ARGV[2], ARGV[3]
 local count, bytes, received = tonumber(ARGV[4]), tonumber(ARGV[5]), ARGV[6]
 local taken, removed = {}, {}
@@ -60,26 +78,46 @@ if pending[1] > 0 then
         end
     end
     if missed and not has_earlier_other then
-        return {'entries', redis.call('XREADGROUP', 'GROUP', group, me, 'COUNT', 1, 'STREAMS', stream, received)[1][2], {}}
+        return {'entries', redis.call('XREADGROUP', 'GROUP', group, me, 'COUNT', 1, 'STREAMS', stream, received)[1][2]}
     end
     for _, overdue in ipairs(redis.call('XPENDING', stream, group, 'IDLE', deadline, '-', last, math.min(count, pending[1]))) do
         local id = overdue[1]
-        local claimed = redis.call('XCLAIM', stream, group, me, 0, id)
-        if claimed[1] then
-            take(claimed)
-        else
-            redis.call('XACK', stream, group, id)
+        if not exists(id) then
             removed[#removed + 1] = id
+        elseif #removed > 0 then
+            break
+        else
+            take(redis.call('XCLAIM', stream, group, me, 0, id))
         end
         if bytes <= 0 then
             break
         end
     end
-    if #taken + #removed > 0 then
-        return {'entries', taken, removed}
+    if #taken > 0 then
+        return {'entries', taken}
+    end
+    if #removed > 0 then
+        return {'pending lost', table.concat(removed, ' ')}
     end
     if has_other then
         return {'other'}
+    end
+end
+local state
+for _, list in ipairs(redis.call('XINFO', 'GROUPS', stream)) do
+    local of = fields(list)
+    if of['name'] == group then
+        state = of
+    end
+end
+local last, counter, lag = state['last-delivered-id'], state['entries-read'], state['lag']
+-- XINFO STREAM copies two whole messages, so it runs only if the stream may have none left that the group has read.
+local whole
+if counter and (not lag or lag >= redis.call('XLEN', stream)) then
+    whole = fields(redis.call('XINFO', 'STREAM', stream))
+    local first, gone = whole['first-entry'], whole['entries-added'] - whole['length']
+    if gone > counter and whole['last-generated-id'] ~= last and (not first or sortable(first[1]) > sortable(last)) then
+        return {'unread lost', string.format('%d', gone - counter), last, string.format('%d', gone)}
     end
 end
 while count > 0 and bytes > 0 do
@@ -90,16 +128,19 @@ while count > 0 and bytes > 0 do
     take(read[1][2])
 end
 if #taken > 0 then
-    return {'entries', taken, {}}
-end
--- XINFO STREAM would copy two whole messages.
-for _, list in ipairs(redis.call('XINFO', 'GROUPS', stream)) do
-    local of = fields(list)
-    if of['name'] == group then
-        return {'nothing', of['last-delivered-id']}
+    if counter then
+        redis.call('XGROUP', 'SETID', stream, group, taken[#taken][1], 'ENTRIESREAD', counter + #taken)
     end
+    return {'entries', taken}
 end
-return {'nothing', '0-0'}
+-- The counter is false if it is unknown, and nil if the server has none.
+if counter == false or (counter and lag ~= 0) then
+    whole = whole or fields(redis.call('XINFO', 'STREAM', stream))
+end
+if whole and counter ~= whole['entries-added'] then
+    redis.call('XGROUP', 'SETID', stream, group, whole['last-generated-id'], 'ENTRIESREAD', whole['entries-added'])
+end
+return {'nothing', last}
 ";
 
 /// Extends the deadlines of this process's messages.
@@ -121,28 +162,18 @@ for _, consumer in ipairs(redis.call('XINFO', 'CONSUMERS', KEYS[1], ARGV[1])) do
 end
 ";
 
-/// Returns a lower bound on the number of messages that were removed before the group read them, and counts them as read, so that each loss
-/// is reported once. Returns 0 if the group has no read counter: before Redis 7, and before its first read.
-const COUNT_LOST: &str = r"
-for _, list in ipairs(redis.call('XINFO', 'GROUPS', KEYS[1])) do
-    local group = fields(list)
-    if group['name'] == ARGV[1] and group['entries-read'] then
-        local stream = fields(redis.call('XINFO', 'STREAM', KEYS[1]))
-        local removed = stream['entries-added'] - stream['length']
-        if removed > group['entries-read'] then
-            redis.call('XGROUP', 'SETID', KEYS[1], ARGV[1], group['last-delivered-id'], 'ENTRIESREAD', removed)
-            return removed - group['entries-read']
-        end
-    end
-end
-return 0
-";
-
 /// The reply of the script [`TAKE`].
 #[derive(Debug)]
 pub(crate) enum TakeReply {
-    /// Messages, and the ids of those that were deleted from the stream before they were consumed.
-    Entries(Vec<Entry>, Vec<String>),
+    Entries(Vec<Entry>),
+    /// Pending messages were removed from the stream. Holds their ids, separated by spaces.
+    PendingLost(String),
+    /// At least `count` messages after the id `last` were removed before the group read them. The stream has removed `removed` in all.
+    UnreadLost {
+        count: String,
+        last: String,
+        removed: String,
+    },
     /// Another process has unacknowledged messages.
     OtherReader,
     /// No message after this id.
@@ -182,26 +213,24 @@ impl Consumer<'_> {
         let taken = connection.run(&take).await?;
         let mut parts = array(taken).into_iter();
         let kind = parts.next().and_then(text).unwrap_or_default();
-        let (first, second) = (parts.next(), parts.next());
-        Ok(match (kind.as_str(), first, second) {
-            ("entries", Some(list), Some(removed)) => {
-                let removed = array(removed).into_iter().filter_map(text);
-                TakeReply::Entries(entries(list), removed.collect())
-            }
-            ("nothing", Some(last), _) => TakeReply::Nothing(text(last).unwrap_or_default()),
+        if kind == "entries" {
+            return Ok(TakeReply::Entries(parts.next().map(entries).unwrap_or_default()));
+        }
+        let mut next = || parts.next().and_then(text).unwrap_or_default();
+        Ok(match kind.as_str() {
+            "pending lost" => TakeReply::PendingLost(next()),
+            "unread lost" => TakeReply::UnreadLost {
+                count: next(),
+                last: next(),
+                removed: next(),
+            },
+            "nothing" => TakeReply::Nothing(next()),
             _ => TakeReply::OtherReader,
         })
     }
 
     pub(crate) async fn extend(&self, connection: &Connection, ids: &[String]) -> Result<(), RedisError> {
         connection.run(self.script(EXTEND).arg(ids)).await.map(drop)
-    }
-
-    pub(crate) async fn count_lost(&self, connection: &Connection) -> Result<i64, RedisError> {
-        Ok(match connection.run(&self.script(COUNT_LOST)).await? {
-            Value::Int(lost) => lost,
-            _ => 0,
-        })
     }
 
     pub(crate) async fn delete_dead_consumers(&self, connection: &Connection) -> Result<(), RedisError> {

@@ -125,7 +125,10 @@ impl RedisOptions {
         let url = secure.map_or(self.url.clone(), |rest| format!("redis://{rest}"));
         // Discards the parser's error, which may quote the password.
         let info = url.into_connection_info().map_err(|_| bad_url())?;
-        if let (ConnectionAddr::Tcp(host, _), None) = (info.addr(), secure) {
+        let ConnectionAddr::Tcp(host, _) = info.addr() else {
+            return Err(bad_url());
+        };
+        if secure.is_none() {
             check_plain_text(host, self.allow_plain_text, "Redis", "a rediss:// URL")?;
         }
         Ok((info, secure.is_some()))

@@ -160,16 +160,56 @@ async fn prefetch_is_limited_by_bytes() {
 async fn an_idle_subscriber_copies_no_messages() {
     let server = RedisServer::start(&fresh_folder(), &[]).unwrap();
     let url = server.url();
-    let _subscriber = RedisSubscriber::new(options(&url), "idle", "billing");
-    let blocked = async {
-        loop {
-            let commands: String = from_redis_value(run(&url, "INFO commandstats").await.unwrap()).unwrap();
-            if commands.contains("cmdstat_xread:") {
-                return commands;
-            }
-            sleep(Duration::from_millis(20)).await;
+    let mut subscriber = RedisSubscriber::new(options(&url), "idle", "billing");
+    publish(&RedisPublisher::new(options(&url)), &message("idle", "a", 0)).await;
+    guarantees::settle_in_order(0..1, &mut subscriber).await;
+    let until_blocked = async || loop {
+        let commands: String = from_redis_value(run(&url, "INFO commandstats").await.unwrap()).unwrap();
+        if commands.contains("cmdstat_xread:") && commands.contains("cmdstat_eval:") {
+            return commands;
         }
+        sleep(Duration::from_millis(20)).await;
     };
-    let commands = timeout(TIMEOUT, blocked).await.unwrap();
+    // The first round may still set the group's counter.
+    let mut commands = String::new();
+    for _ in 0..2 {
+        run(&url, "CONFIG RESETSTAT").await.unwrap();
+        commands = timeout(TIMEOUT, until_blocked()).await.unwrap();
+    }
     assert!(!commands.contains("xinfo|stream"), "{commands}");
+}
+
+#[tokio::test]
+async fn further_headers_survive_and_other_producers_are_read() {
+    let (url, topic) = (SERVER.url(), "conventions");
+    let sent = Message {
+        content_type: Some("text/plain; charset=utf-8".to_owned()),
+        headers: [("ce-tenant", "Zoë 100%"), ("data", "no payload")]
+            .map(|(name, value)| (name.to_owned(), value.to_owned()))
+            .into(),
+        ..message(topic, "a", 1)
+    };
+    let mut subscriber = RedisSubscriber::new(options(&url), topic, "billing");
+    publish(&RedisPublisher::new(options(&url)), &sent).await;
+    guarantees::a_message_arrives_as_it_was_sent(&sent, &mut subscriber).await;
+
+    let event = r#"{"specversion":"1.0","id":"7","source":"erp","type":"Paid","data":2}"#;
+    run(
+        &url,
+        &format!("XADD {topic} * content-type application/cloudevents+json data {event}"),
+    )
+    .await
+    .unwrap();
+    let read = receive(&mut subscriber).await.message.unwrap();
+    assert_eq!(
+        (&*read.id, &*read.source, &*read.payload),
+        ("7", "erp", &b"2"[..])
+    );
+
+    let binary = format!(
+        "EVAL redis.call('XADD',KEYS[1],'*','ce-id','8','ce-source','erp','ce-type','Paid','ce-subject','\\255') 1 {topic}"
+    );
+    run(&url, &binary).await.unwrap();
+    let unreadable = receive(&mut subscriber).await.message.unwrap_err();
+    assert_eq!(unreadable.reason, "the field ce-subject is not UTF-8");
 }

@@ -12,7 +12,6 @@ use tokio::time::timeout;
 use unanimo_messages::{Message, Publisher as _};
 use unanimo_messages_redis::{RedisOptions, RedisPublisher, RedisSubscriber, Start};
 
-use crate::log;
 use crate::outcomes::{assert_failure, publish, publish_until, refusal, subscription_refusal};
 use crate::server::{SERVER, acknowledge, options, redelivering, run};
 use crate::support::{TIMEOUT, fresh_folder, message, next_delivery, number, receive};
@@ -211,65 +210,30 @@ async fn an_unreadable_message_is_delivered_as_such() {
     let delivery = receive(&mut subscriber).await;
     let unreadable = delivery.message.unwrap_err();
     assert_eq!((&*unreadable.id, &*unreadable.payload), ("5-1", &b"hello"[..]));
-    assert!(unreadable.reason.contains("ce-id"), "{unreadable}");
+    assert!(unreadable.reason.contains("no CloudEvent"), "{unreadable}");
     acknowledge(&mut subscriber, delivery.receipt).await;
     let publisher = RedisPublisher::new(options(&url));
     publish(&publisher, &message(topic, "a", 2)).await;
     assert_eq!(number(&receive(&mut subscriber).await), 2);
 }
 
-#[tokio::test]
-async fn settings_that_lose_messages_are_logged() {
-    log::start();
-    let unsafe_settings = [("appendfsync", "everysec"), ("maxmemory-policy", "allkeys-lru")];
-    let server = RedisServer::start(&fresh_folder(), &unsafe_settings).unwrap();
-    for (server, warnings) in [(&server, 1), (&*SERVER, 0)] {
-        let publisher = RedisPublisher::new(options(&server.url()));
-        for n in 0..2 {
-            publish(&publisher, &message("settings", "a", n)).await;
-        }
-        for remedy in ["appendfsync always", "maxmemory-policy noeviction"] {
-            assert_eq!(log::lines(&[&server.address(), remedy]), warnings, "{remedy}");
-        }
-    }
-}
-
-#[tokio::test]
-async fn a_trimmed_pending_message_is_logged_as_lost() {
-    log::start();
-    let (url, topic) = (SERVER.url(), "trimmed");
-    let publisher = RedisPublisher::new(options(&url));
-    let mut first = RedisSubscriber::new(options(&url), topic, "billing");
-    publish(&publisher, &message(topic, "a", 1)).await;
-    drop(receive(&mut first).await);
-    drop(first);
-    run(&url, "XTRIM trimmed MAXLEN 0").await.unwrap();
-    publish(&publisher, &message(topic, "a", 2)).await;
-    let mut second = RedisSubscriber::new(redelivering(&url), topic, "billing");
-    assert_eq!(number(&receive(&mut second).await), 2);
-    assert_eq!(log::lines(&["message lost", topic]), 1);
-}
-
-#[tokio::test]
-async fn trimmed_unread_messages_are_logged_as_lost_once() {
-    log::start();
-    let (url, topic) = (SERVER.url(), "overrun");
-    let publisher = RedisPublisher::new(options(&url));
-    for n in 0..4 {
-        publish(&publisher, &message(topic, "a", n)).await;
-    }
-    for command in [
-        "XGROUP CREATE overrun billing 0",
-        "XREADGROUP GROUP billing earlier COUNT 1 NOACK STREAMS overrun >",
-        "XTRIM overrun MAXLEN 1",
+#[test]
+fn a_wrong_url_is_refused_at_the_start() {
+    for url in [
+        "",
+        "localhost",
+        "http://localhost",
+        "redis://",
+        "redis://localhost:x",
+        "redis://localhost/x",
+        "unix:///redis",
     ] {
-        run(&url, command).await.unwrap();
+        let refused = RedisPublisher::new(options(url)).check().unwrap_err();
+        assert!(refused.contains("write rediss://"), "{url}: {refused}");
     }
-    for _ in 0..2 {
-        let mut subscriber = RedisSubscriber::new(redelivering(&url), topic, "billing");
-        assert_eq!(number(&receive(&mut subscriber).await), 3);
-        assert_eq!(log::lines(&["messages lost", topic, "at_least=2"]), 1);
-    }
+    RedisPublisher::new(options("redis://localhost/1"))
+        .check()
+        .unwrap();
 }
 
 /// What happens to the second of four messages while the subscriber handles the first.
@@ -315,7 +279,17 @@ async fn order_after_lost_reply(topic: &str, second: SecondMessage) -> Vec<usize
     let mut received = vec![number(&delivery)];
     while number(&delivery) < 4 {
         acknowledge(&mut subscriber, delivery.receipt).await;
-        delivery = receive(&mut subscriber).await;
+        delivery = loop {
+            match timeout(TIMEOUT, next_delivery(&mut subscriber)).await.unwrap() {
+                Ok(delivery) => break delivery,
+                Err(error) => {
+                    // An operator accepts the loss, which the result shows as 0.
+                    let error = error.to_string();
+                    run(error.split_once("then run: ").expect(&error).1.to_owned()).await;
+                    received.push(0);
+                }
+            }
+        };
         received.push(number(&delivery));
     }
     // A publish that times out is retried, and may be stored twice.
@@ -340,11 +314,9 @@ async fn a_partial_takeover_keeps_the_order() {
 }
 
 #[tokio::test]
-async fn a_deleted_message_of_a_lost_reply_is_logged_as_lost() {
-    log::start();
+async fn a_deleted_message_of_a_lost_reply_stops_the_subscriber() {
     let received = order_after_lost_reply("unreceived", SecondMessage::LostAndDeleted).await;
-    assert!(received.ends_with(&[3, 4]), "{received:?}");
-    assert_eq!(log::lines(&["message lost", "unreceived"]), 1);
+    assert_eq!(received, [1, 0, 3, 4]);
 }
 
 #[tokio::test]

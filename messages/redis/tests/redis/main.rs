@@ -8,6 +8,9 @@ mod failures;
 mod guarantees;
 #[path = "../../../tests/brokers/log.rs"]
 mod log;
+mod losses;
+#[path = "../../../tests/brokers/orders.rs"]
+mod orders;
 #[path = "../../../tests/brokers/outcomes.rs"]
 mod outcomes;
 #[path = "../../../tests/brokers/passwords.rs"]

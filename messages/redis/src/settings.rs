@@ -1,0 +1,101 @@
+//! Refuses a server whose settings can lose a message that it has confirmed.
+
+use redis::{Cmd, Value};
+use unanimo_messages::broker::{Failure, refuse_setting};
+
+use crate::entry::{array, text};
+use crate::session::Connection;
+
+/// What a setting has to be.
+struct Rule {
+    name: &'static str,
+    is_safe: fn(&str) -> bool,
+    /// The value that the remedy names.
+    safe: &'static str,
+    loss: &'static str,
+    /// The field of `INFO` that shows the setting, too. Hosted servers often have no `CONFIG`.
+    field: Option<&'static str>,
+}
+
+const RULES: [Rule; 3] = [
+    Rule {
+        name: "appendonly",
+        is_safe: |value| matches!(value, "yes" | "1"),
+        safe: "yes",
+        loss: "a crash loses all messages since the last snapshot",
+        field: Some("aof_enabled"),
+    },
+    // With `everysec` the server postpones even the write while an fsync is running, so the death of its process is enough.
+    Rule {
+        name: "appendfsync",
+        is_safe: |value| value == "always",
+        safe: "always",
+        loss: "a crash loses the latest messages",
+        field: None,
+    },
+    Rule {
+        name: "maxmemory-policy",
+        is_safe: |value| !value.starts_with("allkeys"),
+        safe: "noeviction",
+        loss: "a full server evicts whole streams",
+        field: Some("maxmemory_policy"),
+    },
+];
+
+/// Names all unsafe settings at once, so that the operator corrects them in one step.
+pub(crate) async fn check(connection: &Connection) -> Result<(), Failure> {
+    let mut refusals = Vec::new();
+    for rule in &RULES {
+        let Rule { name, safe, loss, .. } = rule;
+        let server = &connection.server;
+        let value = match (setting(connection, name).await?, rule.field) {
+            (None, Some(field)) => info(connection, field).await?,
+            (value, _) => value,
+        };
+        let problem = match value {
+            Some(value) if (rule.is_safe)(&value) => continue,
+            Some(value) => format!(
+                "it is {value} in Redis at {server}, so {loss}. Run `CONFIG SET {name} {safe}`, and put `{name} {safe}` into the \
+                 server's configuration file"
+            ),
+            None => format!(
+                "Redis at {server} does not show it, and unless it is {safe}, {loss}. Permit CONFIG GET, with `ACL SETUSER USER \
+                 +config|get`"
+            ),
+        };
+        refusals.extend(
+            refuse_setting(name, &problem)
+                .err()
+                .map(|failure| failure.to_string()),
+        );
+    }
+    match refusals.is_empty() {
+        true => Ok(()),
+        false => Err(Failure::Unavailable(refusals.join("; "))),
+    }
+}
+
+/// A setting of the server. None if the server hides it.
+pub(crate) async fn setting(connection: &Connection, name: &str) -> Result<Option<String>, Failure> {
+    let reply = ask(connection, redis::cmd("CONFIG").arg("GET").arg(name)).await?;
+    Ok(array(reply).into_iter().nth(1).and_then(text))
+}
+
+async fn info(connection: &Connection, field: &str) -> Result<Option<String>, Failure> {
+    let reply = text(ask(connection, &redis::cmd("INFO")).await?).unwrap_or_default();
+    let value = reply
+        .lines()
+        .find_map(|line| line.strip_prefix(field)?.strip_prefix(':'));
+    Ok(value.map(str::to_owned))
+}
+
+/// Runs a command. Returns nil if the server does not know it, or the user may not run it.
+async fn ask(connection: &Connection, command: &Cmd) -> Result<Value, Failure> {
+    match connection.run(command).await {
+        Ok(reply) => Ok(reply),
+        Err(error) if matches!(error.code(), Some("ERR" | "NOPERM")) => Ok(Value::Nil),
+        Err(error) => Err(Failure::Unavailable(format!(
+            "cannot read the settings of Redis: {error}"
+        ))),
+    }
+}
