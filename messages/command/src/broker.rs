@@ -115,12 +115,16 @@ impl BrokerArguments {
                 Ok(Broker::Kafka(KafkaPublisher::new(options)))
             }
             #[cfg(feature = "nats")]
-            "nats" => Ok(Broker::Nats(NatsPublisher::new(NatsOptions {
-                password_file,
-                certificates,
-                allow_plain_text,
-                ..NatsOptions::new(url)
-            }))),
+            "nats" => {
+                let options = NatsOptions {
+                    password_file,
+                    certificates,
+                    allow_plain_text,
+                    ..NatsOptions::new(url)
+                };
+                options.check()?;
+                Ok(Broker::Nats(NatsPublisher::new(options)))
+            }
             #[cfg(feature = "rabbitmq")]
             "rabbitmq" => Ok(Broker::RabbitMq(RabbitMqPublisher::new(RabbitMqOptions {
                 password_file,

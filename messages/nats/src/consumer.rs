@@ -2,40 +2,74 @@
 
 use async_nats::jetstream::consumer::{AckPolicy, DeliverPolicy, FromConsumer as _, PullConsumer, pull};
 use async_nats::jetstream::context::{ConsumerInfoError, ConsumerInfoErrorKind};
-use async_nats::jetstream::stream::{ConsumerErrorKind, DiscardPolicy, Stream};
+use async_nats::jetstream::stream::{ConsumerErrorKind, Stream};
+use serde_json::json;
 use unanimo_messages::broker::{Failure, Start, prefetch_limit, redelivery_time};
 
-use crate::publisher::{check_subject, stream_of};
+use crate::loss;
+use crate::publisher::check_subject;
 use crate::session::Connection;
 use crate::source::Source;
+use crate::stream::{self, includes, is_dedicated, unsafe_settings};
 
-/// Finds the consumer, or creates it.
+/// Finds the stream and the consumer, or creates the consumer. Stores a stop in it if it has missed messages: see [`loss::detect`].
+///
+/// A consumer has one topic, and its name is unique in its stream. So in a stream with several subjects a new consumer's name includes its
+/// topic. If the first topic took the plain name, two subscribers that start together would overwrite each other's filter.
 pub(crate) async fn find(
     connection: &Connection,
     source: &Source,
     has_subscribed: bool,
-) -> Result<PullConsumer, Failure> {
+    skipped: Option<u64>,
+) -> Result<(Stream, PullConsumer), Failure> {
     let (topic, name) = (&source.topic, &source.name);
     check_subject(topic)?;
-    let stream = stream_of(connection, topic).await?;
-    let info = connection.jetstream.get_stream(&stream);
-    let stream = connection.run(".API.STREAM.INFO", info).await?;
-    let stream = stream.map_err(|error| unavailable(&error))?;
+    let stream = stream::find(connection, topic).await?;
+    let is_dedicated = is_dedicated(&stream, topic);
+    let long_name = format!("{name}~{}", topic.replace(['.', '/', '\\'], "~"));
+    let found = match look_up(connection, &stream, name).await? {
+        Some(consumer) if is_dedicated || includes(&consumer.cached_info().config.filter_subject, topic) => {
+            Some(consumer)
+        }
+        _ => look_up(connection, &stream, &long_name).await?,
+    };
+    let consumer = match found {
+        Some(consumer) => {
+            let stop = loss::detect(&stream, consumer.cached_info(), skipped).filter(|_| is_dedicated);
+            adjust(connection, source, &stream, consumer, stop).await?
+        }
+        None => {
+            let has_messages = has_messages(connection, &stream, topic).await?;
+            let start = Start::choose(source.options.start, has_subscribed, has_messages, topic, name)?;
+            // Only publishers refuse these settings: a subscriber that waited would lose more.
+            for (setting, problem) in unsafe_settings(&stream.cached_info().config) {
+                tracing::warn!(setting, "{problem}");
+            }
+            let config = pull::Config {
+                durable_name: Some(if is_dedicated { name.clone() } else { long_name }),
+                ..new_config(source, start)
+            };
+            create(connection, &stream, config).await?
+        }
+    };
+    Ok((stream, consumer))
+}
+
+async fn look_up(
+    connection: &Connection,
+    stream: &Stream,
+    name: &str,
+) -> Result<Option<PullConsumer>, Failure> {
     let found = stream.get_consumer::<pull::Config>(name);
     let error = match connection.run(".API.CONSUMER.INFO", found).await? {
-        Ok(consumer) => return adjust(connection, source, &stream, consumer).await,
+        Ok(consumer) => return Ok(Some(consumer)),
         Err(error) => error,
     };
     match error
         .downcast_ref::<ConsumerInfoError>()
         .map(ConsumerInfoError::kind)
     {
-        Some(ConsumerInfoErrorKind::NotFound) => {
-            let has_messages = stream.cached_info().state.messages > 0;
-            let start = Start::choose(source.options.start, has_subscribed, has_messages, topic, name)?;
-            warn_of_loss(&stream);
-            create(connection, &stream, new_config(source, start)).await
-        }
+        Some(ConsumerInfoErrorKind::NotFound) => Ok(None),
         None | Some(ConsumerInfoErrorKind::InvalidName) => Err(Failure::Refused(format!(
             "cannot use {name:?} as a pull consumer ({error}): choose another name"
         ))),
@@ -43,9 +77,18 @@ pub(crate) async fn find(
     }
 }
 
+async fn has_messages(connection: &Connection, stream: &Stream, topic: &str) -> Result<bool, Failure> {
+    let subject = format!("STREAM.INFO.{}", stream.cached_info().config.name);
+    let info = connection
+        .call(&subject, &json!({ "subjects_filter": topic }))
+        .await?;
+    Ok(info["state"]["subjects"][topic]
+        .as_u64()
+        .is_some_and(|count| count > 0))
+}
+
 fn new_config(source: &Source, start: Start) -> pull::Config {
     pull::Config {
-        durable_name: Some(source.name.clone()),
         deliver_policy: match start {
             Start::First => DeliverPolicy::All,
             Start::Next => DeliverPolicy::New,
@@ -63,12 +106,14 @@ fn new_config(source: &Source, start: Start) -> pull::Config {
     }
 }
 
-/// Refuses an existing consumer whose settings could lose or reorder messages. Otherwise updates its options.
+/// Refuses an existing consumer whose settings could lose or reorder messages. Otherwise updates its options, and its description if there
+/// is a new one.
 async fn adjust(
     connection: &Connection,
     source: &Source,
     stream: &Stream,
     consumer: PullConsumer,
+    description: Option<String>,
 ) -> Result<PullConsumer, Failure> {
     let wanted = new_config(source, Start::First);
     let current = consumer.cached_info().config.clone();
@@ -76,6 +121,7 @@ async fn adjust(
     let config = pull::Config {
         ack_wait: wanted.ack_wait,
         max_ack_pending: wanted.max_ack_pending,
+        description: description.or_else(|| current.description.clone()),
         ..current.clone()
     };
     let is_compatible = config.ack_policy == wanted.ack_policy
@@ -87,7 +133,8 @@ async fn adjust(
         return Err(Failure::Refused(format!(
             "the consumer {} has incompatible settings: it needs ack explicit, max-waiting 1, no max-deliver, no headers-only, and the \
              filter {}. Let the subscriber create it, or choose another name",
-            source.name, source.topic
+            consumer.cached_info().name,
+            source.topic
         )));
     }
     if config == current {
@@ -109,24 +156,6 @@ async fn create(
         }
         _ => unavailable(&error),
     })
-}
-
-/// Warns if the stream deletes old messages at a limit.
-fn warn_of_loss(stream: &Stream) {
-    let config = &stream.cached_info().config;
-    let has_limit = config.max_messages > 0 || config.max_bytes > 0;
-    if has_limit && config.discard == DiscardPolicy::Old {
-        tracing::warn!(
-            stream = config.name,
-            "a full stream drops its oldest messages, even unconsumed ones: set its discard policy to new"
-        );
-    }
-    if config.max_messages_per_subject > 0 && !config.discard_new_per_subject {
-        tracing::warn!(
-            stream = config.name,
-            "a full subject drops its oldest messages, even unconsumed ones: set the stream's discard_new_per_subject"
-        );
-    }
 }
 
 fn unavailable(error: &(dyn std::error::Error + 'static)) -> Failure {

@@ -1,55 +1,81 @@
 //! Converts messages to and from NATS headers, using the CloudEvents NATS binding.
 
-use std::cell::Cell;
-
-use async_nats::HeaderMap;
 use async_nats::header::NATS_MESSAGE_ID;
+use async_nats::{HeaderMap, HeaderName};
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
-use unanimo_messages::{Mark, Message, Unreadable};
+use unanimo_messages::broker::Failure;
+use unanimo_messages::{Mark, Message, RawMessage, Unreadable};
 
 const PREFIX: &str = "ce-";
+
+/// Begins the headers that NATS itself reads or writes.
+const RESERVED: &str = "nats-";
 
 /// The ASCII characters that have to be encoded in a header. Characters outside ASCII are always encoded.
 const ENCODED: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'%');
 
 /// The headers of a message, with the id by which the stream deduplicates messages.
-pub(crate) fn write(message: &Message) -> HeaderMap {
+pub(crate) fn write(message: &Message) -> Result<HeaderMap, Failure> {
     let encode = |value: &str| utf8_percent_encode(value, ENCODED).to_string();
     let mut headers = HeaderMap::new();
     // The mark adds the source to an id that is not globally unique. Otherwise the stream would drop another source's message with the same
     // id as a duplicate.
     headers.insert(NATS_MESSAGE_ID, encode(Mark::from(message).id()));
     for (name, value) in message.headers(PREFIX) {
-        headers.insert(name, encode(&value));
+        let lower = name.to_ascii_lowercase();
+        let value = if is_encoded(&lower) { encode(&value) } else { value };
+        let is_valid = !name.is_empty() && !lower.starts_with(RESERVED) && !value.contains(['\r', '\n']);
+        let Some(name) = name.parse::<HeaderName>().ok().filter(|_| is_valid) else {
+            return Err(Failure::Refused(format!(
+                "NATS cannot carry its header {name:?}: use a name in ASCII, without spaces, colons and the prefix Nats-, and a value \
+                 without line breaks"
+            )));
+        };
+        headers.append(name, value);
     }
-    headers
+    Ok(headers)
 }
 
-/// Parses a message written by this library, or by another producer that follows CloudEvents. `id` is used only if the message is
-/// unreadable.
-pub(crate) fn read(message: async_nats::Message, id: String) -> Result<Message, Unreadable> {
-    let undecodable = Cell::new(None);
-    let header = |name: &str| {
-        let mut headers = message.headers.as_ref()?.iter();
-        let (_, values) = headers.find(|(other, _)| other.to_string().eq_ignore_ascii_case(name))?;
-        let value = decode(values.first()?.as_str());
-        if value.is_none() {
-            undecodable.set(Some(name.to_owned()));
-        }
-        value
-    };
-    let read = Message::from_headers(PREFIX, &message.subject, message.payload.clone(), header);
-    let read = match undecodable.take() {
-        Some(name) => Err(format!("the header {name} is not UTF-8")),
-        None => read,
-    };
-    read.map_err(|reason| Unreadable {
-        reason,
-        id,
+/// Whether the value of the header with this lower-case name is percent-encoded. Others, such as the content type, travel as they are.
+fn is_encoded(name: &str) -> bool {
+    name.starts_with(PREFIX) || matches!(name, "traceparent" | "unanimo-transaction")
+}
+
+/// Parses a message. `position` is used only if the message is unreadable.
+pub(crate) fn read(message: async_nats::Message, position: String) -> Result<Message, Unreadable> {
+    let mut raw = RawMessage {
+        position,
         topic: message.subject.to_string(),
         payload: message.payload,
-        ..Unreadable::default()
-    })
+        ..RawMessage::default()
+    };
+    let mut undecodable = None;
+    for (name, values) in message.headers.iter().flat_map(HeaderMap::iter) {
+        let Some(value) = values.first() else { continue };
+        let (name, mut value) = (name.to_string().to_ascii_lowercase(), value.as_str().to_owned());
+        if is_encoded(&name) {
+            match decode(&value) {
+                Some(decoded) => value = decoded,
+                None => undecodable = Some(name.clone()),
+            }
+        }
+        if name == "nats-msg-id" {
+            raw.id = Some(value);
+        } else if !name.starts_with(RESERVED) {
+            raw.headers.push((name, value));
+        }
+    }
+    match undecodable {
+        None => raw.parse(PREFIX),
+        Some(name) => Err(Unreadable {
+            reason: format!("the header {name} is not UTF-8"),
+            id: raw.position,
+            topic: raw.topic,
+            key: None,
+            headers: raw.headers.into_iter().collect(),
+            payload: raw.payload,
+        }),
+    }
 }
 
 /// Decodes a header value. Also accepts a quoted value, because earlier versions of the binding quote instead of percent-encoding.
@@ -109,7 +135,7 @@ mod tests {
 
     #[test]
     fn any_text_survives_as_a_header() {
-        let headers = write(&message());
+        let headers = write(&message()).unwrap();
         let subject = headers.get("ce-subject").unwrap().as_str();
         assert_eq!(subject, "Euro%20%E2%82%AC%20100%25%20%22%0A");
         assert_eq!(read(received(headers), String::new()).unwrap(), message());
@@ -119,7 +145,7 @@ mod tests {
     fn the_deduplication_id_includes_the_source() {
         let id = |source: &str| {
             let source = source.to_owned();
-            let headers = write(&Message { source, ..message() });
+            let headers = write(&Message { source, ..message() }).unwrap();
             headers.get(NATS_MESSAGE_ID).cloned().unwrap()
         };
         assert_ne!(id("shop"), id("warehouse"));
@@ -128,7 +154,7 @@ mod tests {
     #[test]
     fn headers_of_other_producers_are_read() {
         let mut headers = HeaderMap::new();
-        for (name, values) in write(&message()).iter() {
+        for (name, values) in write(&message()).unwrap().iter() {
             let name = name.to_string().replace("ce-type", "CE-Type");
             headers.insert(name, values[0].clone());
         }

@@ -19,6 +19,8 @@
 //! # }
 //! ```
 //!
+//! The publisher refuses a stream whose settings lose confirmed messages. The subscriber stops if unread messages have expired.
+//!
 //! Left out: the creation of streams, which is the operator's task, and sharing a topic between the processes of a service, which would
 //! process its messages out of order.
 
@@ -28,7 +30,9 @@
 )]
 
 mod consumer;
+mod credentials;
 mod headers;
+mod loss;
 mod options;
 mod order;
 mod publisher;
@@ -36,6 +40,7 @@ mod reader;
 mod session;
 mod source;
 mod stall;
+mod stream;
 mod subscriber;
 
 pub use options::NatsOptions;

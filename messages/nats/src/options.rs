@@ -15,14 +15,14 @@ pub struct NatsOptions {
     pub url: String,
     /// Whether a server on another machine may be used if it does not ask for TLS. Default `false`.
     pub allow_plain_text: bool,
-    /// A file with the password, or with the token if the URL has no user. It is read for each new connection, so rotating the secret needs
-    /// no restart. Default none.
+    /// A file with the password, or with the token if the URL has no user; or a `.creds` file, or one with the seed of an NKey, which is
+    /// never sent. It is read for each new connection, so rotating the secret needs no restart. Default none.
     pub password_file: Option<PathBuf>,
     /// A folder with the trusted CA certificates in `ca.crt` (default: those of the operating system), and with
     /// `tls.crt` and `tls.key` if the server asks for a certificate. It is read for each new connection. Default none.
     pub certificates: Option<PathBuf>,
-    /// The JetStream domain of the streams. A subscriber needs it to reach them through a leaf node. Default none: the domain of the
-    /// connected server.
+    /// The JetStream domain of the streams. It is needed to reach them through a leaf node. Default none: the domain of the connected
+    /// server.
     pub domain: Option<String>,
     /// Timeout of a publish, until the server confirms that it has stored the message. Default 30 s.
     pub confirm_timeout: Duration,

@@ -1,28 +1,48 @@
 //! Publishes messages to a stream.
 
-use std::error::Error;
-use std::iter::successors;
+use std::collections::HashMap;
+use std::error::Error as _;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
-use async_nats::jetstream::context::{
-    GetStreamByNameErrorKind, PublishError as Refusal, PublishErrorKind, RequestError, RequestErrorKind,
-};
+use async_nats::HeaderMap;
+use async_nats::jetstream::context::{PublishError as Refusal, PublishErrorKind};
 use async_nats::jetstream::message::PublishMessage;
 use async_nats::jetstream::{self, ErrorCode};
-use unanimo_messages::broker::{Failure, Link};
+use tokio::time::Instant;
+use unanimo_messages::broker::{Failure, Link, Session};
 use unanimo_messages::{Message, PublishError, Publisher};
 
 use crate::session::Connection;
+use crate::stream::{self, stream_of};
 use crate::{NatsOptions, headers};
 
-const OTHER_DOMAIN: &str =
-    "If the stream is in another JetStream domain, a subscriber needs the option `domain` instead";
+/// How long the check of a stream counts. An operator may edit the stream, or delete its consumer, while the connection lasts.
+const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Publishes to the stream whose subjects include a message's topic. The stream deduplicates messages within its
-/// `duplicate_window`.
+/// Maximum topics whose checks are remembered.
+const MAX_TOPICS: usize = 16_384;
+
+/// Publishes to the stream whose subjects include a message's topic, unless its settings can lose confirmed messages. The stream
+/// deduplicates messages within its `duplicate_window`.
 #[derive(Debug)]
 pub struct NatsPublisher {
     options: NatsOptions,
     link: Link<Connection>,
+    routes: Mutex<HashMap<String, Arc<Link<Route>>>>,
+}
+
+/// A connection on which the stream of one topic has passed its check.
+#[derive(Clone, Debug)]
+struct Route {
+    connection: Connection,
+    checked_at: Instant,
+}
+
+impl Session for Route {
+    fn is_open(&self) -> bool {
+        self.connection.is_open() && self.checked_at.elapsed() < CHECK_INTERVAL
+    }
 }
 
 impl NatsPublisher {
@@ -31,13 +51,39 @@ impl NatsPublisher {
         Self {
             options,
             link: Link::default(),
+            routes: Mutex::default(),
         }
     }
 
-    async fn store(&self, connection: &Connection, message: &Message) -> Result<(), PublishError> {
+    /// Concurrent messages of a topic share one check, and wait for no other topic's.
+    async fn route(&self, topic: &str) -> Result<Route, Failure> {
+        let link = {
+            let mut routes = self.routes.lock().unwrap_or_else(PoisonError::into_inner);
+            if routes.len() >= MAX_TOPICS {
+                routes.clear();
+            }
+            Arc::clone(routes.entry(topic.to_owned()).or_default())
+        };
+        let open = async {
+            let connection = self.link.session(Connection::open(&self.options)).await?;
+            stream::check(&connection, topic).await?;
+            Ok(Route {
+                connection,
+                checked_at: Instant::now(),
+            })
+        };
+        link.session(open).await
+    }
+
+    async fn store(
+        &self,
+        connection: &Connection,
+        message: &Message,
+        headers: HeaderMap,
+    ) -> Result<(), PublishError> {
         let publish = PublishMessage::build()
             .payload(message.payload.clone())
-            .headers(headers::write(message));
+            .headers(headers);
         let topic = &message.topic;
         let call = async {
             let sent = connection.jetstream.send_publish(topic.clone(), publish);
@@ -94,11 +140,18 @@ impl NatsPublisher {
 }
 
 impl Publisher for NatsPublisher {
+    fn check(&self) -> Result<(), String> {
+        self.options.check().map_err(|failure| failure.to_string())
+    }
+
     async fn publish(&self, message: &Message) -> Result<(), PublishError> {
         check_subject(&message.topic)?;
-        let connection = self.link.session(Connection::open(&self.options)).await;
-        let connection = connection.map_err(Failure::into_retryable)?;
-        self.store(&connection, message).await
+        let headers = headers::write(message)?;
+        let route = self
+            .route(&message.topic)
+            .await
+            .map_err(Failure::into_retryable)?;
+        self.store(&route.connection, message, headers).await
     }
 }
 
@@ -114,31 +167,4 @@ pub(crate) fn check_subject(topic: &str) -> Result<(), Failure> {
     Err(Failure::Refused(format!(
         "{topic:?} is not a valid NATS subject: use words that are separated by dots, without spaces, * and >"
     )))
-}
-
-/// The name of the stream that stores a subject.
-pub(crate) async fn stream_of(connection: &Connection, topic: &str) -> Result<String, Failure> {
-    let found = connection.run(".API.STREAM.NAMES", connection.jetstream.stream_by_subject(topic));
-    found.await?.map_err(|error| match error.kind() {
-        GetStreamByNameErrorKind::NotFound => Failure::Refused(format!(
-            "no NATS stream stores the subject {topic}: create one, for example with nats stream add NAME --subjects {topic}. \
-             {OTHER_DOMAIN}"
-        )),
-        _ if successors(error.source(), |&cause| cause.source()).any(is_transient) => Failure::Unavailable(format!(
-            "JetStream request failed ({error}): it may be electing a leader; if this persists, check the server's log"
-        )),
-        _ => Failure::Unavailable(format!(
-            "JetStream request failed ({error}): enable it with jetstream {{}} in the server's configuration, and for the account. \
-             {OTHER_DOMAIN}"
-        )),
-    })
-}
-
-/// Whether a request has timed out, or the cluster has no leader.
-fn is_transient(cause: &(dyn Error + 'static)) -> bool {
-    let kind = cause.downcast_ref::<RequestError>().map(RequestError::kind);
-    let code = cause
-        .downcast_ref::<jetstream::Error>()
-        .map(jetstream::Error::error_code);
-    kind == Some(RequestErrorKind::TimedOut) || code == Some(ErrorCode::CLUSTER_NOT_AVAILABLE)
 }

@@ -17,16 +17,18 @@ use unanimo_messages::broker::{DeliverySender, Failure, redelivery_time};
 
 use crate::consumer;
 use crate::headers;
+use crate::loss::{self, Cursor};
 use crate::order::Order;
 use crate::session::Connection;
 use crate::source::{LatestDelivery, Lease, NatsReceipt, Position, Source};
 use crate::stall::StallDetector;
+use crate::stream::is_dedicated;
 
 /// Expiry of a pull request. Until it expires, the server refuses the pull requests of other processes, even if this process is cut off
 /// from the network.
 const EXPIRES: Duration = Duration::from_secs(30);
 
-/// Maximum messages for one request. Effectively unlimited: the request expires first.
+/// Maximum messages for one request, unless the consumer has a limit. Effectively unlimited: the request expires first.
 const BATCH: usize = 1_000_000_000;
 
 /// Interval of the server's heartbeats during a request.
@@ -52,6 +54,10 @@ pub(crate) struct Reader {
     /// Whether this process has used the subscription.
     has_subscribed: bool,
     stall: StallDetector,
+    /// The number of the consumer's latest delivery at the last check.
+    last_delivery: u64,
+    /// The first message that the deliveries have skipped, until the next check has found out why.
+    skipped: Option<u64>,
 }
 
 /// The reason that this process is not the active reader.
@@ -74,6 +80,8 @@ impl Reader {
             is_standby: false,
             has_subscribed: false,
             stall: StallDetector::default(),
+            last_delivery: 0,
+            skipped: None,
         }
     }
 
@@ -122,10 +130,16 @@ impl Reader {
     /// Requests and delivers messages while this process is the reader.
     async fn pull(&mut self) -> Result<PullOutcome, Failure> {
         let connection = self.source.connection().await?;
-        let consumer = consumer::find(&connection, &self.source, self.has_subscribed).await?;
-        self.has_subscribed = true;
+        let (stream, consumer) =
+            consumer::find(&connection, &self.source, self.has_subscribed, self.skipped).await?;
+        (self.has_subscribed, self.skipped) = (true, None);
+        let info = consumer.cached_info();
+        loss::check(info, &self.source.topic)?;
+        // A reader with small batches often has no request at the server, but its deliveries show that it is alive.
+        let delivery = info.delivered.consumer_sequence;
+        let has_progressed = replace(&mut self.last_delivery, delivery) != delivery;
         // Since NATS 2.11.6 the server drops a second request silently, so the reader cannot rely on `Exceeded MaxWaiting`.
-        if consumer.cached_info().num_waiting > 0 {
+        if info.num_waiting > 0 || (self.is_standby && has_progressed) {
             return Ok(PullOutcome::OtherReader);
         }
         if !self.begin_lease(&connection, consumer.cached_info()).await? {
@@ -133,14 +147,14 @@ impl Reader {
         }
         // Watches for denied pull requests and acknowledgements here, because the calls that send them get no reply from the server.
         let mut failed = pin!(connection.until_failure(&[".API.CONSUMER.MSG.NEXT", "$JS.ACK"]));
-        let mut requested_at = Instant::now();
-        let mut messages = request(&connection, &consumer).await?;
+        let mut cursor = is_dedicated(&stream, &self.source.topic).then(|| Cursor::new(&stream, info));
+        let mut request = Request::send(&connection, &consumer).await?;
         let (mut order, mut last_received) = (Order::default(), Instant::now());
         loop {
             let is_waiting = !order.is_intact && !self.reorder_buffer.is_empty();
             let message = tokio::select! {
                 biased;
-                message = messages.next() => message,
+                message = request.messages.next() => message,
                 failure = &mut failed => match failure {
                     Failure::Refused(_) => return Err(failure),
                     Failure::Unavailable(_) => None,
@@ -162,8 +176,17 @@ impl Reader {
             last_received = Instant::now();
             match (message.status, message.description.as_deref()) {
                 (None | Some(StatusCode::OK), _) => {
-                    if let Some(number) = self.buffer(&connection, message) {
+                    if let Some(number) = self.buffer(&connection, message, cursor.as_mut()) {
                         order.record(number);
+                        request.remaining -= 1;
+                    }
+                    if self.skipped.is_some() {
+                        self.reorder_buffer.clear();
+                        return Ok(PullOutcome::Lost);
+                    }
+                    // The server ends a fulfilled request without a status.
+                    if request.remaining == 0 {
+                        request = Request::send(&connection, &consumer).await?;
                     }
                     if order.is_intact {
                         self.deliver_buffered().await;
@@ -171,13 +194,10 @@ impl Reader {
                 }
                 (Some(StatusCode::IDLE_HEARTBEAT), _) => {}
                 // A standby may take over unacknowledged messages `RETRY_AFTER` after the expiry, so a later renewal needs a new lease.
-                (Some(StatusCode::TIMEOUT), _) if requested_at.elapsed() > EXPIRES + RETRY_AFTER => {
+                (Some(StatusCode::TIMEOUT), _) if request.expires_at.elapsed() > RETRY_AFTER => {
                     return Ok(PullOutcome::Lost);
                 }
-                (Some(StatusCode::TIMEOUT), _) => {
-                    requested_at = Instant::now();
-                    messages = request(&connection, &consumer).await?;
-                }
+                (Some(StatusCode::TIMEOUT), _) => request = Request::send(&connection, &consumer).await?,
                 (Some(_), Some("Exceeded MaxWaiting")) => return Ok(PullOutcome::OtherReader),
                 (Some(status), description) => {
                     let (name, description) = (&self.source.name, description.unwrap_or_default());
@@ -221,7 +241,12 @@ impl Reader {
     }
 
     /// Adds a message to `reorder_buffer`, and returns the number of its delivery.
-    fn buffer(&mut self, connection: &Connection, message: async_nats::Message) -> Option<u64> {
+    fn buffer(
+        &mut self,
+        connection: &Connection,
+        message: async_nats::Message,
+        cursor: Option<&mut Cursor>,
+    ) -> Option<u64> {
         let message = jetstream::Message {
             message,
             context: connection.jetstream.clone(),
@@ -229,6 +254,8 @@ impl Reader {
         // Status messages have no reply subject with delivery metadata, and are skipped.
         let (info, acknowledge_at) = (message.info().ok()?, message.reply.clone()?);
         let (position, number) = ((info.stream_sequence, info.published), info.consumer_sequence);
+        self.skipped =
+            cursor.and_then(|cursor| cursor.advance(number, info.stream_sequence, info.delivered > 1));
         // The id includes the publish time. Otherwise an unreadable message of a recreated stream could count as a duplicate of a dead
         // letter.
         let published = SystemTime::from(info.published).duration_since(UNIX_EPOCH);
@@ -257,20 +284,44 @@ impl Reader {
     }
 }
 
-/// Requests messages. Dropping the result ends the request.
-async fn request(connection: &Connection, consumer: &PullConsumer) -> Result<Subscriber, Failure> {
-    let inbox = connection.client.new_inbox();
-    let messages = connection.client.subscribe(inbox.clone()).await;
-    let messages = messages.map_err(|error| failure(&error))?;
-    let request = BatchConfig {
-        batch: BATCH,
-        expires: Some(EXPIRES),
-        idle_heartbeat: HEARTBEAT,
-        ..BatchConfig::default()
-    };
-    let requested = consumer.request_batch(request, inbox.into()).await;
-    requested.map_err(|error| failure(&error))?;
-    Ok(messages)
+/// A pull request. Dropping it ends the request.
+struct Request {
+    messages: Subscriber,
+    /// How many more messages it may bring.
+    remaining: usize,
+    expires_at: Instant,
+}
+
+impl Request {
+    /// Requests as much as the consumer allows. It inherits `max_request_batch` from the server.
+    async fn send(connection: &Connection, consumer: &PullConsumer) -> Result<Self, Failure> {
+        let config = &consumer.cached_info().config;
+        let batch = usize::try_from(config.max_batch)
+            .ok()
+            .filter(|limit| *limit > 0)
+            .unwrap_or(BATCH);
+        let expires = match config.max_expires.is_zero() {
+            true => EXPIRES,
+            false => config.max_expires.min(EXPIRES),
+        };
+        let expires_at = Instant::now() + expires;
+        let inbox = connection.client.new_inbox();
+        let messages = connection.client.subscribe(inbox.clone()).await;
+        let messages = messages.map_err(|error| failure(&error))?;
+        let request = BatchConfig {
+            batch,
+            expires: Some(expires),
+            idle_heartbeat: HEARTBEAT.min(expires / 3),
+            ..BatchConfig::default()
+        };
+        let requested = consumer.request_batch(request, inbox.into()).await;
+        requested.map_err(|error| failure(&error))?;
+        Ok(Self {
+            messages,
+            remaining: batch,
+            expires_at,
+        })
+    }
 }
 
 async fn extend_deadlines(source: &Source) {

@@ -6,14 +6,15 @@ use std::time::Duration;
 
 use async_nats::jetstream::{self, AckKind, Context};
 use async_nats::{
-    Auth, AuthError, Client, ConnectError, ConnectErrorKind, ConnectOptions, Event, ServerAddr, ServerError,
+    AuthError, Client, ConnectError, ConnectErrorKind, ConnectOptions, Event, ServerAddr, ServerError,
     Subject, connection,
 };
-use percent_encoding::percent_decode_str;
+use serde_json::Value;
 use tokio::sync::{broadcast, watch};
-use unanimo_messages::broker::{Failure, Session, is_local, password, plain_text_refusal, tls};
+use unanimo_messages::broker::{Failure, Session, is_local, plain_text_refusal, tls};
 
 use crate::NatsOptions;
+use crate::credentials::Credentials;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -51,11 +52,13 @@ impl Connection {
         let error_sender = errors.clone();
         // No option of the client prevents a reconnect. So the client gets only a weak reference to the credentials, which are dropped
         // after the first handshake. A reconnect then fails before it can send a buffered message.
-        let credentials = Arc::new(load_credentials(&servers, options).await?);
+        let credentials = Arc::new(Credentials::load(&servers, options.password_file.as_deref()).await?);
         let weak_credentials = Arc::downgrade(&credentials);
-        let log_in = move |_| {
-            let credentials = weak_credentials.upgrade().as_deref().cloned();
-            ready(credentials.ok_or_else(|| AuthError::new("the connection was lost, and is never reused")))
+        let log_in = move |nonce: Vec<u8>| {
+            ready(match weak_credentials.upgrade() {
+                Some(credentials) => credentials.answer(&nonce),
+                None => Err(AuthError::new("the connection was lost, and is never reused")),
+            })
         };
         let settings = ConnectOptions::with_auth_callback(log_in)
             .name("unanimo")
@@ -119,6 +122,17 @@ impl Connection {
         }
     }
 
+    /// Calls the JetStream API, for what the client's types leave out.
+    pub(crate) async fn call(&self, subject: &str, request: &Value) -> Result<Value, Failure> {
+        let called = self.jetstream.request::<_, _, Value>(subject.to_owned(), request);
+        let error = match self.run(&format!(".API.{subject}"), called).await? {
+            Ok(reply) if reply["error"].is_null() => return Ok(reply),
+            Ok(reply) => reply["error"].to_string(),
+            Err(error) => error.to_string(),
+        };
+        Err(Failure::Unavailable(format!("JetStream request failed: {error}")))
+    }
+
     /// Waits until the connection is lost, or the server denies one of these actions. Denials from before this call are ignored.
     pub(crate) fn until_failure(&self, actions: &[&str]) -> impl Future<Output = Failure> {
         let (mut is_lost, mut errors) = (self.is_lost.clone(), self.errors.subscribe());
@@ -158,12 +172,32 @@ impl Connection {
     }
 }
 
+impl NatsOptions {
+    /// Checks what can be checked without a connection. Each connection does so, too.
+    ///
+    /// # Errors
+    ///
+    /// The URL is malformed, or has a damaged NKey.
+    pub fn check(&self) -> Result<(), Failure> {
+        let servers = parse_servers(&self.url)?;
+        match self.password_file {
+            Some(_) => Ok(()),
+            None => Credentials::new(&servers, None).map(drop),
+        }
+    }
+}
+
 fn parse_servers(url: &str) -> Result<Vec<ServerAddr>, Failure> {
     if has_comma_in_credentials(url) {
         return Err(bad_url());
     }
     let servers: Result<Vec<ServerAddr>, _> = url.split(',').map(|one| one.trim().parse()).collect();
-    servers.map_err(|_| bad_url())
+    // The parser also accepts WebSockets, for which the client is not compiled.
+    let is_usable = |server: &ServerAddr| !server.host().is_empty() && !server.is_websocket();
+    servers
+        .ok()
+        .filter(|servers| servers.iter().all(is_usable))
+        .ok_or_else(bad_url)
 }
 
 /// Detects a comma in a URL's credentials. The client would parse the part before the comma as a host, and would resolve and log it.
@@ -191,24 +225,6 @@ fn bad_url() -> Failure {
 
 fn address(server: &ServerAddr) -> String {
     format!("{}:{}", server.host(), server.port())
-}
-
-async fn load_credentials(servers: &[ServerAddr], options: &NatsOptions) -> Result<Auth, Failure> {
-    let decode = |text: &str| percent_decode_str(text).decode_utf8_lossy().into_owned();
-    let server = servers.iter().find(|server| server.username().is_some());
-    let user = server.and_then(ServerAddr::username).map(decode);
-    let password = match password(options.password_file.as_deref()).await? {
-        Some(password) => Some(password),
-        None => server.and_then(ServerAddr::password).map(decode),
-    };
-    let mut credentials = Auth::new();
-    if user.is_some() && password.is_some() {
-        credentials.username = user;
-        credentials.password = password;
-    } else {
-        credentials.token = user.or(password);
-    }
-    Ok(credentials)
 }
 
 fn connect_failure(error: &ConnectError, addresses: &str) -> Failure {

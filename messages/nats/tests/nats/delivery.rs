@@ -2,15 +2,19 @@
 
 use std::time::Duration;
 
+use async_nats::HeaderMap;
+use async_nats::jetstream::consumer::pull;
 use async_nats::jetstream::stream::Config;
+use local_processes::NatsServer;
 use tokio::time::sleep;
-use unanimo_messages::Subscriber as _;
+use unanimo_messages::{Message, Subscriber as _};
 use unanimo_messages_nats::{NatsPublisher, NatsSubscriber};
 
 use crate::guarantees;
-use crate::outcomes::publish;
-use crate::server::{SERVER, create_stream, options, redelivering};
-use crate::support::{message, receive};
+use crate::orders::until;
+use crate::outcomes::{assert_failure, publish, subscription_refusal};
+use crate::server::{SERVER, connect, create_stream, options, redelivering};
+use crate::support::{TIMEOUT, fresh_folder, message, receive};
 
 #[tokio::test]
 async fn a_message_arrives_as_it_was_sent() {
@@ -102,5 +106,107 @@ async fn extreme_options_are_clamped() {
         receive(&mut NatsSubscriber::new(options, topic, name)).await;
         let config = stream.consumer_info(name).await.unwrap().config;
         assert_eq!((config.max_ack_pending, config.ack_wait), expected);
+    }
+}
+
+#[tokio::test]
+async fn a_server_that_limits_pull_requests_delivers_everything() {
+    let limited = [(
+        "jetstream",
+        "{ store_dir: data, limits: { max_request_batch: 3 } }",
+    )];
+    let server = NatsServer::start(&fresh_folder(), &limited).unwrap();
+    let url = server.url();
+    create_stream(&url, "orders", Config::default()).await;
+    let publisher = NatsPublisher::new(options(&url));
+    for n in 0..20 {
+        publish(&publisher, &message("orders", "a", n)).await;
+    }
+    guarantees::settle_in_order(
+        0..20,
+        &mut NatsSubscriber::new(options(&url), "orders", "billing"),
+    )
+    .await;
+}
+
+#[tokio::test]
+async fn topics_of_one_stream_share_a_name() {
+    let url = SERVER.url();
+    let mut jetstream = async_nats::jetstream::new(connect(&url).await);
+    jetstream.set_timeout(TIMEOUT);
+    let config = Config {
+        name: "regions".to_owned(),
+        subjects: vec!["regions.*".to_owned()],
+        ..Config::default()
+    };
+    let stream = jetstream.create_stream(config).await.unwrap();
+    let existing = pull::Config {
+        durable_name: Some("billing".to_owned()),
+        filter_subject: "regions.eu".to_owned(),
+        max_waiting: 1,
+        ..pull::Config::default()
+    };
+    stream.create_consumer(existing).await.unwrap();
+    let publisher = NatsPublisher::new(options(&url));
+    let mut without_start = options(&url);
+    without_start.start = None;
+    let consumers = [
+        ("regions.eu", "billing"),
+        ("regions.us", "billing~regions~us"),
+        ("regions.jp", "billing~regions~jp"),
+    ];
+    for (topic, name) in consumers {
+        let mut subscriber = NatsSubscriber::new(without_start.clone(), topic, "billing");
+        until(async || stream.consumer_info(name).await.is_ok()).await;
+        let sent = message(topic, "a", 1);
+        publish(&publisher, &sent).await;
+        guarantees::a_message_arrives_as_it_was_sent(&sent, &mut subscriber).await;
+    }
+    assert_eq!(stream.get_info().await.unwrap().state.consumer_count, 3);
+    let late = NatsSubscriber::new(without_start, "regions.us", "audit");
+    assert_failure(subscription_refusal(late).await, (true, "Set the option `start`"));
+}
+
+#[tokio::test]
+async fn further_headers_survive_and_other_producers_are_read() {
+    let (url, topic) = (SERVER.url(), "conventions");
+    let stream = create_stream(&url, topic, Config::default()).await;
+    let content_type = "text/plain; charset=utf-8";
+    let sent = Message {
+        content_type: Some(content_type.to_owned()),
+        headers: [("ce-tenant", "Zoë 100%"), ("etag", "\"%41\"")]
+            .map(|(name, value)| (name.to_owned(), value.to_owned()))
+            .into(),
+        ..message(topic, "a", 1)
+    };
+    let mut subscriber = NatsSubscriber::new(options(&url), topic, "billing");
+    publish(&NatsPublisher::new(options(&url)), &sent).await;
+    guarantees::a_message_arrives_as_it_was_sent(&sent, &mut subscriber).await;
+    let stored = stream.get_raw_message(1).await.unwrap().headers;
+    assert_eq!(stored.get("content-type").unwrap().as_str(), content_type);
+
+    let client = connect(&url).await;
+    let event = r#"{"specversion":"1.0","id":"7","source":"erp","type":"Paid","data":2}"#;
+    for (name, value, body, expected) in [
+        (
+            "Content-Type",
+            "application/cloudevents+json",
+            event,
+            ("7", "erp"),
+        ),
+        ("Nats-Msg-Id", "8", "2", ("8", topic)),
+    ] {
+        let mut headers = HeaderMap::new();
+        headers.insert(name, value);
+        client
+            .publish_with_headers(topic, headers, body.into())
+            .await
+            .unwrap();
+        let read = receive(&mut subscriber).await.message.unwrap();
+        assert_eq!(
+            ((&*read.id, &*read.source), &*read.payload),
+            (expected, &b"2"[..])
+        );
+        assert!(read.headers.is_empty(), "{:?}", read.headers);
     }
 }

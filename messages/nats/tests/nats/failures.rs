@@ -6,10 +6,9 @@ use async_nats::jetstream::stream::{Config, DiscardPolicy};
 use futures::StreamExt as _;
 use local_processes::{NatsServer, PortBlock};
 use tokio::time::timeout;
-use unanimo_messages::{Message, Subscriber as _};
+use unanimo_messages::{Message, Publisher as _, Subscriber as _};
 use unanimo_messages_nats::{NatsOptions, NatsPublisher, NatsSubscriber, Start};
 
-use crate::log;
 use crate::outcomes::{assert_failure, publish, refusal, subscription_refusal};
 use crate::server::{SERVER, connect, create_stream, create_stream_as, options, receive_after_failures};
 use crate::support::{TIMEOUT, fresh_folder, message, next_delivery, number, receive};
@@ -32,10 +31,17 @@ async fn an_invalid_message_is_refused_with_the_reason() {
         payload: vec![0; bytes].into(),
         ..message(topic, "a", 1)
     };
+    let with_header = |name: &str, value: &str| Message {
+        headers: [(name.to_owned(), value.to_owned())].into(),
+        ..message("roomy", "a", 1)
+    };
     for (message, expected) in [
         (large("small", 2_000_000), "max_payload"),
         (large("small", 2_000), "max_msg_size"),
         (message("roomy", &"a".repeat(70_000), 1), "shorten its key"),
+        (with_header("two words", "a"), "cannot carry its header"),
+        (with_header("note", "two\nlines"), "cannot carry its header"),
+        (with_header("Nats-Rollup", "all"), "cannot carry its header"),
         (message("two words", "a", 1), "is not a valid NATS subject"),
         (message("small.*", "a", 1), "is not a valid NATS subject"),
     ] {
@@ -79,6 +85,15 @@ async fn a_full_stream_takes_messages_when_it_has_room() {
 #[tokio::test]
 async fn a_duplicate_without_a_sequence_number_is_not_confirmed() {
     let url = SERVER.url();
+    create_stream(
+        &url,
+        "unstored",
+        Config {
+            no_ack: true,
+            ..Config::default()
+        },
+    )
+    .await;
     let stream = connect(&url).await;
     let mut requests = stream.subscribe("unstored").await.unwrap();
     // Waits for an echo, which proves that the server has registered the subscription.
@@ -136,6 +151,8 @@ async fn errors_of_an_unusable_server_name_the_remedy() {
     let users = "{ users: [{ user: shop, password: right, permissions: { publish: { deny: orders } } }] }";
     server.set(&[("jetstream", "{ store_dir: data }"), ("authorization", users)]);
     server.restart().unwrap();
+    let shop = ConnectOptions::with_user_and_password("shop".to_owned(), "right".to_owned());
+    create_stream_as(shop, &server.url(), "orders", Config::default()).await;
     let url = |password: &str| format!("nats://shop:{password}@{}", server.address());
     let publisher = NatsPublisher::new(options(&url("wrong")));
     let (is_refused, reason) = refusal(&publisher, &message).await;
@@ -289,7 +306,7 @@ async fn an_unreadable_message_is_delivered_as_such() {
         let unreadable = delivery.message.unwrap_err();
         assert!(unreadable.id.starts_with("foreign 1 "), "{}", unreadable.id);
         assert_eq!(&*unreadable.payload, &b"hello"[..]);
-        assert!(unreadable.reason.contains("ce-id"), "{unreadable}");
+        assert!(unreadable.reason.contains("no CloudEvent"), "{unreadable}");
         match subscriber.acknowledge(vec![delivery.receipt]).await {
             Ok(()) => break,
             Err(error) => assert!(attempt < 3, "{error}"),
@@ -319,49 +336,22 @@ async fn an_unreadable_message_of_a_recreated_stream_has_a_new_id() {
     assert_ne!(ids[0], ids[2]);
 }
 
-#[tokio::test]
-async fn a_stream_that_drops_messages_is_reported() {
-    log::start();
-    let url = SERVER.url();
-    for (topic, discard, warnings) in [
-        ("drops", DiscardPolicy::Old, 1),
-        ("refuses", DiscardPolicy::New, 0),
+#[test]
+fn a_wrong_url_is_refused_at_the_start() {
+    for url in [
+        "",
+        "http://localhost",
+        "nats://",
+        "nats://localhost:x",
+        "wss://localhost",
+        "nats://localhost,",
     ] {
-        let limited = Config {
-            max_messages: 10,
-            discard,
-            ..Config::default()
-        };
-        create_stream(&url, topic, limited).await;
-        let mut subscriber = NatsSubscriber::new(options(&url), topic, "billing");
-        publish(&NatsPublisher::new(options(&url)), &message(topic, "a", 1)).await;
-        assert_eq!(number(&receive(&mut subscriber).await), 1);
-        assert_eq!(log::lines(&["set its discard policy to new", topic]), warnings);
+        let refused = NatsPublisher::new(options(url)).check().unwrap_err();
+        assert!(refused.contains("write tls://"), "{url}: {refused}");
     }
-}
-
-#[tokio::test]
-async fn a_subject_that_drops_messages_is_reported() {
-    log::start();
-    let url = SERVER.url();
-    for (topic, discard_new_per_subject, warnings) in
-        [("per_subject_old", false, 1), ("per_subject_new", true, 0)]
-    {
-        let limited = Config {
-            max_messages_per_subject: 10,
-            discard: DiscardPolicy::New,
-            discard_new_per_subject,
-            ..Config::default()
-        };
-        create_stream(&url, topic, limited).await;
-        let mut subscriber = NatsSubscriber::new(options(&url), topic, "billing");
-        publish(&NatsPublisher::new(options(&url)), &message(topic, "a", 1)).await;
-        assert_eq!(number(&receive(&mut subscriber).await), 1);
-        assert_eq!(
-            log::lines(&["set the stream's discard_new_per_subject", topic]),
-            warnings
-        );
-    }
+    NatsPublisher::new(options("localhost,tls://localhost:4223"))
+        .check()
+        .unwrap();
 }
 
 #[tokio::test]

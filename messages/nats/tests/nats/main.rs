@@ -10,8 +10,11 @@ mod guarantees;
 mod handover;
 #[path = "../../../tests/brokers/log.rs"]
 mod log;
+mod losses;
 #[path = "../../../tests/brokers/network.rs"]
 mod network;
+#[path = "../../../tests/brokers/orders.rs"]
+mod orders;
 #[path = "../../../tests/brokers/outcomes.rs"]
 mod outcomes;
 #[path = "../../../tests/brokers/passwords.rs"]

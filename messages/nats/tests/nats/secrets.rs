@@ -2,14 +2,19 @@
 
 use std::fs;
 
+use async_nats::ConnectOptions;
 use async_nats::jetstream::stream::Config;
+use base64::Engine as _;
+use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use local_processes::{NatsServer, make_certificates};
-use unanimo_messages::PublishError;
+use nkeys::KeyPair;
+use serde_json::{Value, json};
+use unanimo_messages::{PublishError, Publisher as _};
 use unanimo_messages_nats::{NatsOptions, NatsPublisher, NatsSubscriber};
 
-use crate::outcomes::{outcome, publish, publish_until};
+use crate::outcomes::{assert_failure, outcome, publish, publish_until, refusal};
 use crate::passwords::{wait_for_delivery, wait_for_error};
-use crate::server::{create_stream, options};
+use crate::server::{create_stream, create_stream_as, options};
 use crate::support::{fresh_folder, message};
 
 #[tokio::test]
@@ -91,6 +96,119 @@ async fn tls_authenticates_servers_and_clients() {
             let error = publish(url, folder).await;
             let is_expected = expected.map_or(error.is_empty(), |text| error.contains(text));
             assert!(is_expected, "{url} {folder}: {error}");
+        }
+    }
+}
+
+async fn send_and_receive(options: NatsOptions) {
+    publish(&NatsPublisher::new(options.clone()), &message("orders", "a", 1)).await;
+    wait_for_delivery(&mut NatsSubscriber::new(options, "orders", "billing")).await;
+}
+
+fn with_secret(server: &NatsServer, url: &str, secret: &str) -> NatsOptions {
+    let file = server.folder().join("secret");
+    fs::write(&file, secret).unwrap();
+    NatsOptions {
+        password_file: Some(file),
+        ..options(url)
+    }
+}
+
+#[tokio::test]
+async fn an_nkey_logs_in() {
+    let user = KeyPair::new_user();
+    let (seed, users) = (
+        user.seed().unwrap(),
+        format!("{{ users: [{{ nkey: {} }}] }}", user.public_key()),
+    );
+    let server = NatsServer::start(&fresh_folder(), &[("authorization", users.as_str())]).unwrap();
+    let url = server.url();
+    create_stream_as(
+        ConnectOptions::with_nkey(seed.clone()),
+        &url,
+        "orders",
+        Config::default(),
+    )
+    .await;
+    send_and_receive(with_secret(&server, &url, &format!("{seed}\n"))).await;
+    let in_url = options(&format!("nats://{seed}@{}", server.address()));
+    publish(&NatsPublisher::new(in_url), &message("orders", "a", 2)).await;
+}
+
+fn jwt(issuer: &KeyPair, subject: &KeyPair, claims: &Value) -> String {
+    let encode = |value: Value| BASE64_URL_SAFE_NO_PAD.encode(value.to_string());
+    let header = encode(json!({ "typ": "JWT", "alg": "ed25519-nkey" }));
+    let body =
+        encode(json!({ "iat": 1, "iss": issuer.public_key(), "sub": subject.public_key(), "nats": claims }));
+    let signed = format!("{header}.{body}");
+    let signature = BASE64_URL_SAFE_NO_PAD.encode(issuer.sign(signed.as_bytes()).unwrap());
+    format!("{signed}.{signature}")
+}
+
+#[tokio::test]
+async fn a_creds_file_logs_in() {
+    let (operator, user) = (KeyPair::new_operator(), KeyPair::new_user());
+    let (system, account) = (KeyPair::new_account(), KeyPair::new_account());
+    let limits = json!({ "subs": -1, "data": -1, "payload": -1, "conn": -1, "wildcards": true, "disk_storage": -1, "streams": -1,
+                         "consumer": -1 });
+    let accounts = format!(
+        "{{ {}: \"{}\", {}: \"{}\" }}",
+        system.public_key(),
+        jwt(&operator, &system, &json!({ "type": "account", "version": 2 })),
+        account.public_key(),
+        jwt(
+            &operator,
+            &account,
+            &json!({ "type": "account", "version": 2, "limits": limits })
+        ),
+    );
+    let settings = [
+        (
+            "operator",
+            &*jwt(&operator, &operator, &json!({ "type": "operator", "version": 2 })),
+        ),
+        ("system_account", &*system.public_key()),
+        ("resolver", "MEMORY"),
+        ("resolver_preload", &*accounts),
+    ];
+    let server = NatsServer::start(&fresh_folder(), &settings).unwrap();
+    let creds = format!(
+        "-----BEGIN NATS USER JWT-----\n{}\n------END NATS USER JWT------\n\n***** IMPORTANT *****\n\n\
+         -----BEGIN USER NKEY SEED-----\n{}\n------END USER NKEY SEED------\n",
+        jwt(
+            &account,
+            &user,
+            &json!({ "type": "user", "version": 2, "subs": -1, "data": -1, "payload": -1 })
+        ),
+        user.seed().unwrap(),
+    );
+    let (url, login) = (server.url(), ConnectOptions::with_credentials(&creds).unwrap());
+    create_stream_as(login, &url, "orders", Config::default()).await;
+    send_and_receive(with_secret(&server, &url, &creds)).await;
+}
+
+/// The server would accept each of these secrets as a password.
+#[tokio::test]
+async fn a_seed_is_never_sent_as_a_password() {
+    let seed = KeyPair::new_user().seed().unwrap();
+    for (secret, expected) in [
+        (seed.clone(), "rejected the login"),
+        (seed[..55].to_owned(), "no intact seed of a user"),
+        (KeyPair::new_account().seed().unwrap(), "no intact seed of a user"),
+    ] {
+        let user = format!("{{ user: shop, password: \"{secret}\" }}");
+        let server = NatsServer::start(&fresh_folder(), &[("authorization", user.as_str())]).unwrap();
+        let in_url = NatsPublisher::new(options(&format!("nats://shop:{secret}@{}", server.address())));
+        assert_eq!(in_url.check().is_ok(), secret == seed);
+        let in_file = NatsPublisher::new(with_secret(
+            &server,
+            &format!("nats://shop@{}", server.address()),
+            &secret,
+        ));
+        for publisher in [in_url, in_file] {
+            let refused = refusal(&publisher, &message("orders", "a", 1)).await;
+            assert!(!refused.1.contains(&secret));
+            assert_failure(refused, (false, expected));
         }
     }
 }
