@@ -1,8 +1,5 @@
 //! The headers of a message at a broker: the attributes of CloudEvents 1.0 in binary mode, `traceparent` and `unanimo-transaction`.
 
-use std::time::SystemTime;
-
-use bytes::Bytes;
 use prost_types::Timestamp;
 
 use crate::message::Message;
@@ -46,51 +43,5 @@ impl Message {
                 None => (name.clone(), value.clone()),
             });
         attributes.into_iter().chain(optional).chain(further).collect()
-    }
-
-    /// Reads a message from its headers, which `header` looks up by name. A message without a subject gets its id as key, because its
-    /// order is undefined.
-    ///
-    /// # Errors
-    ///
-    /// A header is missing or invalid. The text names it.
-    pub fn from_headers(
-        prefix: &str,
-        topic: &str,
-        payload: Bytes,
-        header: impl Fn(&str) -> Option<String>,
-    ) -> Result<Self, String> {
-        let attribute = |name: &str| header(&format!("{prefix}{name}")).filter(|value| !value.is_empty());
-        let required =
-            |name: &str| attribute(name).ok_or_else(|| format!("the header {prefix}{name} is missing"));
-        if let Some(version) = attribute("specversion").filter(|version| version != VERSION) {
-            return Err(format!(
-                "{prefix}specversion is {version}, and only {VERSION} is supported"
-            ));
-        }
-        let id = required("id")?;
-        let time = match attribute("time") {
-            // The default is a constant, not the delivery time: the inbox looks up the mark under the message's day, so all deliveries must
-            // agree on that day.
-            None => SystemTime::UNIX_EPOCH,
-            Some(time) => time
-                .parse::<Timestamp>()
-                .and_then(SystemTime::try_from)
-                .map_err(|_| {
-                    format!("{prefix}time is {time}, which is not a time such as 2026-01-31T12:00:00Z")
-                })?,
-        };
-        Ok(Self {
-            source: required("source")?,
-            topic: topic.to_owned(),
-            key: attribute("subject").unwrap_or_else(|| id.clone()),
-            kind: required("type")?,
-            time,
-            trace_parent: header(TRACE_PARENT),
-            transaction: header(TRANSACTION),
-            payload,
-            id,
-            ..Self::default()
-        })
     }
 }
