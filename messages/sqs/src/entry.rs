@@ -232,8 +232,7 @@ mod tests {
             Entry::of(&message).unwrap().deduplication_id
         };
         let uuid = "019b4a51-2c00-7000-8000-000000000001";
-        assert_eq!(id(uuid, "shop"), uuid);
-        assert_eq!(id(uuid, "relay"), uuid);
+        assert_ne!(id(uuid, "shop"), id(uuid, "warehouse"));
         assert_ne!(id("7", "shop"), id("7", "warehouse"));
         assert_eq!(id(&"7".repeat(1000), "shop").len(), "sha256:".len() + 64);
     }

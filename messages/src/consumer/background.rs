@@ -72,7 +72,15 @@ async fn retry<D: Database>(work: &Work<D>, mut claim: Claim) -> Result<(), BoxE
                 return work.queue.postpone(&claim, &work.reason(&error, 0)).await;
             }
         };
-        match attempt(work, &mut claim, &message).await? {
+        let verdict = match work.queue.is_unreported_late(number, &message).await? {
+            true => work.judge_late(&message).await?,
+            false => None,
+        };
+        let ended = match verdict {
+            Some(verdict) => verdict,
+            None => attempt(work, &mut claim, &message).await?,
+        };
+        match ended {
             Attempt::Done => {
                 if !work.queue.finish(&mut claim, number, &stored).await? {
                     break;

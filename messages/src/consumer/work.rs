@@ -12,6 +12,7 @@ use tokio::sync::{Notify, Semaphore};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use unanimo_core::causes;
+use unanimo_sql::check::{ACCEPT, is_accepted};
 use unanimo_sql::redact::redacted_chain;
 use unanimo_sql::{BoxError, Database, EarlyEnd};
 use unanimo_trace::{FailureLog, Span, SpanKind, TraceContext};
@@ -20,7 +21,7 @@ use super::guard::guard;
 use super::metrics::ConsumerMetrics;
 use super::options::ConsumerOptions;
 use crate::causes::Causes;
-use crate::dead_letters::{MessageResult, Queue, Reason};
+use crate::dead_letters::{MessageResult, Queue, RUN_COMMAND, Reason};
 use crate::inbox::{Inbox, watch_duplicates};
 use crate::message::Message;
 use crate::outage::Outage;
@@ -38,6 +39,9 @@ const MAX_OUTAGE_BACKOFF: Duration = Duration::from_secs(5);
 pub(super) const PARTLY_COMMITTED: &str = "the message may be partly committed: the handler's transaction ended early, as in a stored procedure or \
                                 at DDL, and its later statements are rolled back. Correct the handler, and retry the message; then check \
                                 its effects, because the retry skips it if its mark is committed";
+
+/// The name with which [`ACCEPT`] lets the handler run for late messages.
+const LATE_MESSAGES: &str = "late_messages";
 
 /// A service's handler.
 pub(super) type Handler = Arc<dyn Fn(Message) -> BoxFuture<'static, Result<(), BoxError>> + Send + Sync>;
@@ -198,7 +202,11 @@ impl<D: Database> Work<D> {
                         Some(AttemptError::Transient(error)) => Some(error.as_str()),
                         None => None,
                     };
-                    let error = match self.attempt(message, attempts, earlier_error).await? {
+                    let attempt = match self.judge_late(message).await? {
+                        Some(verdict) => verdict,
+                        None => self.attempt(message, attempts, earlier_error).await?,
+                    };
+                    let error = match attempt {
                         Attempt::Done => return Ok(Outcome::Handled),
                         Attempt::Stopped => return Ok(Outcome::Stopped),
                         Attempt::Failed(error) => last_error.insert(error).clone(),
@@ -266,6 +274,23 @@ impl<D: Database> Work<D> {
         let waits = self.queue.enqueue_if_blocked(delivered).await;
         let waits = waits.map_err(SettleError::NotStored)?;
         Ok(waits.then_some(Outcome::SetAside))
+    }
+
+    /// Decides without the handler about a message whose mark may have expired. None if the handler can run.
+    pub(super) async fn judge_late(&self, message: &Message) -> Result<Option<Attempt>, BoxError> {
+        // A saga recognises a repeated command by its revision.
+        if !self.inbox.is_late(message) || message.kind == RUN_COMMAND || is_accepted(LATE_MESSAGES) {
+            return Ok(None);
+        }
+        // Limits the number of connections.
+        let _running = self.running.acquire().await;
+        if self.queue.has_handled(&self.inbox, message).await? {
+            return Ok(Some(Attempt::Done));
+        }
+        Ok(Some(Attempt::Failed(AttemptError::Permanent(format!(
+            "the message's id is older than the inbox's window, so it is unknown whether the message was handled. Retry it if its effects \
+             are missing, and drop it otherwise. To handle all such messages as new, add {LATE_MESSAGES} to the environment variable {ACCEPT}"
+        )))))
     }
 
     /// Runs the handler as attempt `number`. Returns an error if it is unknown whether the effects of the last attempt are committed.

@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime};
 
 use tokio::sync::Mutex;
 use unanimo_sql::{
-    BoxError, Connection, Database, DatabasePool, Row, Sql as _, Value, begin_read_committed,
+    BoxError, Connection, Database, DatabasePool, Row, Sql as _, Statement, Value, begin_read_committed,
     with_default_timeout,
 };
 
@@ -14,14 +14,26 @@ use super::letter::{
     MessageColumns, MessageResult, dead_letter_ordering_key, excerpt, mark, read, to_micros,
 };
 use super::tables::{self, NEVER};
-use crate::inbox::Inbox;
+use crate::inbox::{Inbox, Mark, hash};
 use crate::message::Message;
 
 /// Lease of a claim on a key. The process renews it while it handles the key's messages. After a crash the lease expires, and another
 /// process claims the key.
 pub(crate) const LEASE: Duration = Duration::from_secs(10);
 
+/// Returns a row if this letter was already [late](Inbox::is_late) at its arrival, and has no error yet that an operator could have seen.
+static FIND_UNREPORTED_LATE: Statement = Statement::new(
+    "select 1 from unanimo_dead_letters l join unanimo_blocked_keys k on k.consumer = l.consumer and k.lane = l.lane \
+     where l.number = $1 and l.mark = $2 and k.error = ''",
+);
+
+/// The column `mark` of a letter that was late at its arrival. One that only grows old while it waits is known to be unhandled.
+fn late_mark(message: &Message) -> String {
+    format!("late:{}", hash(Mark::from(message).id()))
+}
+
 pub(crate) struct Queue<D: Database> {
+    inbox: Inbox,
     consumer: String,
     pool: DatabasePool<D>,
     /// Number of calls of `is_any_blocked`.
@@ -64,6 +76,7 @@ impl Reason<'_> {
 impl<D: Database> Queue<D> {
     pub(crate) fn new(inbox: &Inbox, database: D) -> Self {
         Self {
+            inbox: inbox.clone(),
             consumer: inbox.consumer().to_owned(),
             pool: checked_connections(database, inbox.tables),
             check_calls: AtomicU64::new(0),
@@ -203,7 +216,10 @@ impl<D: Database> Queue<D> {
         delivered: &MessageResult,
     ) -> Result<(), BoxError> {
         let dialect = sql.dialect();
-        let mark = mark(delivered);
+        let mark = match delivered {
+            Ok(message) if self.inbox.is_late(message) => late_mark(message),
+            _ => mark(delivered),
+        };
         let identity = [
             Value::Text(&self.consumer),
             Value::Text(ordering_key),
@@ -287,6 +303,16 @@ impl<D: Database> Queue<D> {
         let key = [Value::Text(&self.consumer), Value::Text(&claim.ordering_key)];
         let rows = self.pool.query(&tables::READ_FIRST, &key).await?;
         Ok(rows.first().map(read))
+    }
+
+    /// Whether the first message of a key arrived late, and no operator has asked for its retry.
+    pub(crate) async fn is_unreported_late(&self, number: i64, message: &Message) -> Result<bool, BoxError> {
+        if !self.inbox.is_late(message) {
+            return Ok(false);
+        }
+        let mark = late_mark(message);
+        let values = [Value::Integer(number), Value::Text(&mark)];
+        Ok(!self.pool.query(&FIND_UNREPORTED_LATE, &values).await?.is_empty())
     }
 
     /// Removes the first message of a claimed key after its effects are committed. Returns whether this process continues with the next

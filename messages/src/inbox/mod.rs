@@ -16,14 +16,12 @@ use std::time::SystemTime;
 use metrics::counter;
 use unanimo_core::error_chain;
 use unanimo_sql::schema::{CONSUMER, Schema};
-use unanimo_sql::{BoxError, Connection, Database, Dialect, Sql, TIMEOUT, Value, limit_server_waits};
+use unanimo_sql::{BoxError, Connection, Database, Dialect, Sql, TIMEOUT, limit_server_waits};
 
 use crate::message::Message;
 pub(crate) use duplicate_watch::watch_duplicates;
 pub use mark::Mark;
-pub(crate) use mark::bounded;
-#[cfg(feature = "sagas")]
-pub(crate) use mark::hash;
+pub(crate) use mark::{bounded, hash};
 pub use offsets::OffsetStore;
 #[cfg(feature = "transactions")]
 pub use submit::HANDLED;
@@ -117,19 +115,12 @@ impl Inbox {
     }
 
     async fn insert_mark(&self, sql: &mut impl Sql, mark: &Mark) -> Result<bool, BoxError> {
-        let values = [Value::Text(&self.consumer), Value::Text(mark.id())];
         let days = mark.days(mark::day(SystemTime::now()));
-        // All deliveries of a message begin with the same table, so concurrent ones wait for each other there instead of deadlocking.
+        // All deliveries of a message go through their common tables in one order, so concurrent ones wait for each other.
         for table in tables::of_days(sql.dialect(), &days) {
-            if sql.execute(&table.insert, &values).await? == 1 {
-                continue;
+            if !table.add(sql, &self.consumer, mark).await? {
+                return Ok(false);
             }
-            // The mark of the first delivery may be visible before it is durable. Because of this write, the commit of the current
-            // transaction returns only when that mark is durable, too.
-            if let Some(count) = &table.count {
-                sql.execute(count, &values).await?;
-            }
-            return Ok(false);
         }
         Ok(true)
     }
@@ -166,7 +157,7 @@ impl Inbox {
     }
 
     /// Deletes the marks of days that are older than all windows, by truncating their tables. The truncation can delay only messages whose
-    /// time is old, missing or far in the future, because no others are marked in those tables. Returns the number of truncated tables. A
+    /// id has no recent time, because no others are marked in those tables. Returns the number of truncated tables. A
     /// [`Consumer`](crate::Consumer) does this automatically, every hour.
     ///
     /// # Errors
@@ -222,6 +213,13 @@ impl Inbox {
             None => Ok(emptied),
             Some(error) => Err(error.into()),
         }
+    }
+
+    /// Whether the time in a message's id is so old that the mark of an earlier delivery may be deleted. The margin allows for a server
+    /// whose clock is a day ahead.
+    pub(crate) fn is_late(&self, message: &Message) -> bool {
+        let first_kept = mark::day(SystemTime::now()) - self.window - 1;
+        mark::day_in_id(&message.id).is_some_and(|day| day < first_kept)
     }
 
     pub(crate) fn consumer(&self) -> &str {

@@ -7,10 +7,10 @@ use tokio::time::Instant;
 use unanimo_messages::{Connection as _, Dialect, Inbox, Message, Sql as _};
 
 use super::session::Session;
-use super::world::{World, message};
+use super::world::{World, dated_message, message};
 use crate::servers::TIMEOUT;
 
-async fn deliver(inbox: &Inbox, session: &mut Session, message: &Message) -> bool {
+pub(super) async fn deliver(inbox: &Inbox, session: &mut Session, message: &Message) -> bool {
     session.begin().await.unwrap();
     let is_new = inbox.once(session, message).await.unwrap();
     session.commit().await.unwrap();
@@ -237,7 +237,8 @@ async fn old_marks_are_forgotten_during_concurrent_writes() {
     for world in World::both("clean_up").await {
         let inbox = Inbox::new("billing");
         let mut session = world.connect().await;
-        assert!(deliver(&inbox, &mut session, &message(1, 1)).await);
+        let recent = [1, 3].map(|number| dated_message(number, 1, 0));
+        assert!(deliver(&inbox, &mut session, &recent[0]).await);
         // The message has a mark in an expired table, and one in a current table.
         let mut old = message(2, 1);
         old.time -= Duration::from_secs(12 * 24 * 60 * 60);
@@ -245,12 +246,12 @@ async fn old_marks_are_forgotten_during_concurrent_writes() {
 
         let mut writer = world.connect().await;
         writer.begin().await.unwrap();
-        assert!(inbox.once(&mut writer, &message(3, 1)).await.unwrap());
+        assert!(inbox.once(&mut writer, &recent[1]).await.unwrap());
         assert_ne!(clean_up(&inbox, &mut session).await, 0);
         assert_eq!(clean_up(&inbox, &mut session).await, 0);
         writer.commit().await.unwrap();
-        for number in [1, 3] {
-            assert!(!deliver(&inbox, &mut session, &message(number, 1)).await);
+        for message in &recent {
+            assert!(!deliver(&inbox, &mut session, message).await);
         }
         assert!(!deliver(&inbox, &mut session, &old).await, "handled today");
 

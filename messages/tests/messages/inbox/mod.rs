@@ -5,6 +5,7 @@ mod cancelled_statements;
 mod consumers;
 mod crashing_database;
 mod dead_letters;
+mod identity;
 mod loans;
 mod lost_clients;
 mod marks;

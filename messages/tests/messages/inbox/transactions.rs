@@ -214,8 +214,9 @@ async fn a_message_has_its_effects_in_all_services_once() {
     // The count also rises if the branch finds a mark that a local transaction has stored.
     let (rejected, mut sql) = (message(32, 32), shop.shipping.connect().await);
     inbox.once(&mut sql, &rejected).await.unwrap();
+    let before = shop.shipping.integers(deliveries).await[0];
     assert_eq!(submit(&rejected, "lamp").await, Decision::Commit);
-    assert_eq!(shop.shipping.integers(deliveries).await, [before + 3]);
+    assert_eq!(shop.shipping.integers(deliveries).await, [before + 1]);
     // A mark that only the branch can see does not count.
     let branches = branches(&rejected, "lamp");
     let unmarked = inbox.submit(&client, &shop.stock.database, &rejected, branches, TIMEOUT);

@@ -142,3 +142,18 @@ pub(crate) fn message(number: u64, key: u64) -> Message {
         ..Message::default()
     }
 }
+
+/// A message whose id is a UUID with a time, this many days ago.
+pub(crate) fn dated_message(number: u64, key: u64, days: u32) -> Message {
+    let time = SystemTime::now() - days * Duration::from_secs(24 * 60 * 60);
+    let milliseconds = time.duration_since(SystemTime::UNIX_EPOCH).unwrap().as_millis();
+    Message {
+        id: format!(
+            "{:08x}-{:04x}-7000-8000-{number:012}",
+            milliseconds >> 16,
+            milliseconds & 0xffff
+        ),
+        time,
+        ..message(number, key)
+    }
+}
