@@ -39,9 +39,7 @@ pub(super) async fn run_retry_loop<D: Database>(work: Arc<Work<D>>) {
             biased;
             () = work.stop.cancelled() => break,
             () = sleep_until(next_poll) => {
-                if let Some(blocked) = work.database.note(work.queue.count().await) {
-                    work.metrics.set_blocked(blocked);
-                }
+                work.database.note(poll(&work).await);
                 next_poll = Instant::now() + RETRY_INTERVAL;
             }
             // Polling alone would drain a backlog at only `parallel` keys per interval.
@@ -58,6 +56,12 @@ pub(super) async fn run_retry_loop<D: Database>(work: Arc<Work<D>>) {
         }
     }
     while keys.join_next().await.is_some() {}
+}
+
+/// Counts the blocked keys, and checks that the database has lost nothing.
+async fn poll<D: Database>(work: &Work<D>) -> Result<(), BoxError> {
+    work.metrics.set_blocked(work.queue.count().await?);
+    work.watch.check(&work.queue).await
 }
 
 /// Handles the messages of a key in order, until one fails. If the database fails, the claim expires, and any process can claim

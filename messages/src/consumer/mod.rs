@@ -1,6 +1,7 @@
 //! The loop of a consumer: receive, handle, commit, acknowledge.
 
 mod background;
+mod database_watch;
 mod guard;
 mod in_flight;
 mod key_queues;

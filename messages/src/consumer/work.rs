@@ -17,12 +17,13 @@ use unanimo_sql::redact::redacted_chain;
 use unanimo_sql::{BoxError, Database, EarlyEnd};
 use unanimo_trace::{FailureLog, Span, SpanKind, TraceContext};
 
+use super::database_watch::{DatabaseWatch, WatchedDatabase};
 use super::guard::guard;
 use super::metrics::ConsumerMetrics;
 use super::options::ConsumerOptions;
 use crate::causes::Causes;
 use crate::dead_letters::{MessageResult, Queue, RUN_COMMAND, Reason};
-use crate::inbox::{Inbox, watch_duplicates};
+use crate::inbox::{Inbox, collect_findings};
 use crate::message::Message;
 use crate::outage::Outage;
 use crate::subscriber::Unreadable;
@@ -58,7 +59,8 @@ pub(crate) struct PermanentError(pub(crate) String);
 /// Shared by the tasks of a consumer.
 pub(super) struct Work<D: Database> {
     pub(super) inbox: Inbox,
-    pub(super) queue: Queue<D>,
+    pub(super) queue: Queue<WatchedDatabase<D>>,
+    pub(super) watch: DatabaseWatch,
     pub(super) options: ConsumerOptions,
     /// Cancelled when the consumer stops. Running handlers continue.
     pub(super) stop: CancellationToken,
@@ -122,8 +124,10 @@ impl From<BoxError> for SettleError {
 impl<D: Database> Work<D> {
     pub(super) fn new(inbox: Inbox, database: D, options: ConsumerOptions, handler: Handler) -> Self {
         let consumer = inbox.consumer();
+        let (watch, database) = DatabaseWatch::new(&inbox, database, options.parallel);
         Self {
             queue: Queue::new(&inbox, database),
+            watch,
             running: Semaphore::new(options.parallel),
             options,
             stop: CancellationToken::new(),
@@ -259,7 +263,10 @@ impl<D: Database> Work<D> {
 
     /// Settles a message whose key is blocked, without an attempt. None if the key is free.
     async fn settle_blocked(&self, delivered: &MessageResult) -> Result<Option<Outcome>, SettleError> {
-        if !self.queue.is_blocked(delivered).await? {
+        let is_blocked = self.queue.is_blocked(delivered).await?;
+        // After the query, which has connected again if the server has changed.
+        self.watch.admit(&self.queue).await?;
+        if !is_blocked {
             return Ok(None);
         }
         // A message that was handled before must not wait behind the dead letter: by the time its key is free, its inbox mark may have
@@ -293,7 +300,8 @@ impl<D: Database> Work<D> {
         )))))
     }
 
-    /// Runs the handler as attempt `number`. Returns an error if it is unknown whether the effects of the last attempt are committed.
+    /// Runs the handler as attempt `number`. Returns an error if the database is unfit, or if it is unknown whether the effects of the last
+    /// attempt are committed.
     /// `earlier_error` is the unlogged error of the previous attempt, which is logged if this attempt finds a duplicate.
     pub(super) async fn attempt(
         &self,
@@ -306,9 +314,13 @@ impl<D: Database> Work<D> {
             () = self.stop.cancelled() => return Ok(Attempt::Stopped),
             running = self.running.acquire() => running,
         };
-        let (handled, is_duplicate) = watch_duplicates(Box::pin(self.handle(message.clone()))).await;
+        let start = self.watch.admit(&self.queue).await?;
+        let (handled, findings) = collect_findings(Box::pin(self.handle(message.clone()))).await;
         let Err(error) = handled else {
-            if is_duplicate && let Some(error) = earlier_error {
+            self.watch.record(&start, findings.new_marks);
+            if findings.has_duplicate
+                && let Some(error) = earlier_error
+            {
                 self.log_marked_failure(message, error);
             }
             self.metrics.handle(message.time);

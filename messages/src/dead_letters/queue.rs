@@ -84,6 +84,10 @@ impl<D: Database> Queue<D> {
         }
     }
 
+    pub(crate) fn pool(&self) -> &DatabasePool<D> {
+        &self.pool
+    }
+
     /// Whether the effects of a message are committed.
     pub(crate) async fn has_handled(&self, inbox: &Inbox, message: &Message) -> Result<bool, BoxError> {
         with_default_timeout(async {

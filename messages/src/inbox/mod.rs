@@ -1,7 +1,7 @@
 //! The inbox deduplicates messages: it stores a mark in the transaction of a message's effects.
 
 mod compaction_cursors;
-mod duplicate_watch;
+mod findings;
 mod mark;
 mod offset_table;
 mod offsets;
@@ -19,7 +19,7 @@ use unanimo_sql::schema::{CONSUMER, Schema};
 use unanimo_sql::{BoxError, Connection, Database, Dialect, Sql, TIMEOUT, limit_server_waits};
 
 use crate::message::Message;
-pub(crate) use duplicate_watch::watch_duplicates;
+pub(crate) use findings::{MarkRow, collect_findings};
 pub use mark::Mark;
 pub(crate) use mark::{bounded, hash};
 pub use offsets::OffsetStore;
@@ -96,9 +96,12 @@ impl Inbox {
     ///
     /// The server cannot mark the message, or a lock wait has timed out. The transaction must be rolled back, and can then be retried.
     pub async fn once(&self, sql: &mut impl Sql, message: impl Into<Mark>) -> Result<bool, BoxError> {
-        let is_new = self.mark(sql, &message.into()).await?;
-        if !is_new {
-            duplicate_watch::record_duplicate();
+        let (mark, today): (Mark, _) = (message.into(), mark::day(SystemTime::now()));
+        let is_new = self.mark_on(sql, &mark, today).await?;
+        if is_new {
+            findings::record_new(&self.consumer, mark, today);
+        } else {
+            findings::record_duplicate();
             counter!(REPEATED, "consumer" => self.consumer.to_string()).increment(1);
         }
         Ok(is_new)
@@ -106,7 +109,11 @@ impl Inbox {
 
     /// As [`once`](Self::once), but does not count a duplicate in the metrics.
     pub(crate) async fn mark(&self, sql: &mut impl Sql, mark: &Mark) -> Result<bool, BoxError> {
-        let is_new = self.insert_mark(sql, mark).await?;
+        self.mark_on(sql, mark, mark::day(SystemTime::now())).await
+    }
+
+    async fn mark_on(&self, sql: &mut impl Sql, mark: &Mark, today: i64) -> Result<bool, BoxError> {
+        let is_new = self.insert_mark(sql, mark, today).await?;
         // Stores the offset of a duplicate, too: a message that the relay has resent has a new offset.
         if let Some(offset) = mark.offset() {
             offset_table::store(sql, &self.consumer, offset).await?;
@@ -114,8 +121,8 @@ impl Inbox {
         Ok(is_new)
     }
 
-    async fn insert_mark(&self, sql: &mut impl Sql, mark: &Mark) -> Result<bool, BoxError> {
-        let days = mark.days(mark::day(SystemTime::now()));
+    async fn insert_mark(&self, sql: &mut impl Sql, mark: &Mark, today: i64) -> Result<bool, BoxError> {
+        let days = mark.days(today);
         // All deliveries of a message go through their common tables in one order, so concurrent ones wait for each other.
         for table in tables::of_days(sql.dialect(), &days) {
             if !table.add(sql, &self.consumer, mark).await? {
@@ -220,6 +227,11 @@ impl Inbox {
     pub(crate) fn is_late(&self, message: &Message) -> bool {
         let first_kept = mark::day(SystemTime::now()) - self.window - 1;
         mark::day_in_id(&message.id).is_some_and(|day| day < first_kept)
+    }
+
+    /// Whether this is the inbox of a saga, which has further tables.
+    pub(crate) fn is_of_saga(&self) -> bool {
+        self.tables.len() > TABLES.len()
     }
 
     pub(crate) fn consumer(&self) -> &str {

@@ -28,6 +28,8 @@ pub(super) struct DayTable {
     count_bare: String,
     /// Counts a duplicate in the mark's row. None if `insert` does so.
     count: Option<String>,
+    /// Returns a row if the table has a mark.
+    pub(super) find: String,
     /// Returns a row if the table is not empty.
     pub(super) find_any: String,
     pub(super) truncate: String,
@@ -41,6 +43,10 @@ pub(super) fn all(dialect: Dialect) -> &'static [DayTable] {
         Dialect::Postgres => &POSTGRES,
         Dialect::MariaDb => &MARIADB,
     }
+}
+
+pub(super) fn of_day(dialect: Dialect, day: i64) -> &'static DayTable {
+    &all(dialect)[index(day)]
 }
 
 /// The tables of these days, without duplicates.
@@ -147,6 +153,7 @@ impl DayTable {
             insert_with_alias,
             count_bare: format!("{count_bare} and {key}"),
             count,
+            find: format!("select 1 from {name} where {key}"),
             find_any: format!("select 1 from {name} limit 1"),
             truncate: format!("truncate table {name}"),
             name,

@@ -307,9 +307,11 @@ async fn a_handled_message_does_not_wait_behind_a_failed_one() {
         broker.send([handled]);
         broker.until_empty().await;
 
-        // The operator retries the failed message after all marks have expired.
+        // The operator retries the failed message after all marks have expired. A running consumer would regard them as lost.
+        billing.stop().await;
         let expire = (0..40).map(|table| format!("delete from unanimo_inbox_{table:02}"));
         world.run(&expire.collect::<Vec<_>>().join("; ")).await;
+        let billing = Billing::start(&world, &broker, &is_repaired);
         is_repaired.store(true, Ordering::Relaxed);
         letters.retry(letter.number).await.unwrap();
         world

@@ -8,6 +8,7 @@ mod dead_letters;
 mod identity;
 mod loans;
 mod lost_clients;
+mod lost_commits;
 mod marks;
 mod metrics;
 #[path = "../../../../resources/sql/tests/sql/mistakes.rs"]
