@@ -17,6 +17,7 @@ pub mod broker;
 mod causes;
 mod cloud_events;
 mod consumer;
+mod copied_tables;
 mod dead_letters;
 mod gauge_share;
 mod inbox;

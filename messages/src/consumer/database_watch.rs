@@ -9,6 +9,8 @@
 //!
 //! The consumer records a loss as a dead letter, which stops all its processes, also after a restart, until an operator drops it. The marks
 //! to look for are only in memory, so a loss while no process runs goes unnoticed.
+//!
+//! After a new connection the check also refuses [tables that are still being copied](crate::copied_tables).
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -18,8 +20,9 @@ use std::time::Duration;
 use tokio::time::Instant;
 use unanimo_sql::{BoxError, Connection, Database, Dialect, with_default_timeout};
 
+use crate::copied_tables::{LETTER_NUMBERS, refuse_unfinished_copy};
 use crate::dead_letters::{Queue, Reason};
-use crate::inbox::{Inbox, MarkRow};
+use crate::inbox::{Inbox, MarkRow, table_names};
 use crate::subscriber::Unreadable;
 
 /// Handlers wait for a check if the last one is older. Behind a pooler a failover may close no connection, but it delays the checks.
@@ -179,6 +182,14 @@ impl DatabaseWatch {
         }
         let mut lease = queue.pool().start().await?;
         let connections = self.connections.load(Ordering::SeqCst);
+        if self
+            .history()
+            .passed
+            .is_none_or(|(_, checked)| checked != connections)
+        {
+            refuse_unfinished_copy(&mut lease.connection, &table_names()).await?;
+            LETTER_NUMBERS.catch_up(&mut lease.connection).await?;
+        }
         let has_lost = self.has_lost(&mut lease.connection, seen).await?;
         queue.pool().finish(lease).await?;
         if !has_lost {

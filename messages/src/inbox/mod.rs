@@ -25,6 +25,7 @@ pub(crate) use mark::{bounded, hash};
 pub use offsets::OffsetStore;
 #[cfg(feature = "transactions")]
 pub use submit::HANDLED;
+pub(crate) use tables::table_names;
 
 /// Days for which marks are kept.
 const DEFAULT_WINDOW: i64 = 7;

@@ -45,6 +45,15 @@ pub(super) fn all(dialect: Dialect) -> &'static [DayTable] {
     }
 }
 
+/// The tables with a consumer's marks and dead letters, separated by spaces.
+pub(crate) fn table_names() -> String {
+    let days = all(Dialect::Postgres).iter().map(|table| table.name.as_str());
+    let names: Vec<&str> = days
+        .chain(["unanimo_blocked_keys", "unanimo_dead_letters"])
+        .collect();
+    names.join(" ")
+}
+
 pub(super) fn of_day(dialect: Dialect, day: i64) -> &'static DayTable {
     &all(dialect)[index(day)]
 }

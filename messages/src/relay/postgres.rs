@@ -21,6 +21,7 @@ use unanimo_sql::postgres::sql::Sql;
 use unanimo_sql::schema::{OUTBOX, prepare};
 use unanimo_sql::{BoxError, POSTGRES_READ_COMMITTED, with_timeout};
 
+use crate::copied_tables::{OUTBOX_POSITIONS, refuse_unfinished_copy};
 use crate::message::Message;
 use crate::relay::log::Log;
 use crate::relay::options::{RelayError, RelayOptions};
@@ -249,6 +250,11 @@ impl OutboxDatabase for PostgresDatabase {
         outbox
             .query(LIMIT_IDLE_SESSION, &[&idle_timeout.as_millis().to_string()])
             .await?;
+        with_timeout(
+            TIMEOUT,
+            refuse_unfinished_copy(&mut outbox.sql.client(), "unanimo_outbox"),
+        )
+        .await?;
         with_timeout(TIMEOUT, prepare(&mut outbox.sql.client(), &[&OUTBOX], &[])).await?;
         let mut is_standby = false;
         let table = loop {
@@ -262,6 +268,7 @@ impl OutboxDatabase for PostgresDatabase {
             answered_at.send_replace(Instant::now());
             sleep(STANDBY_INTERVAL).await;
         };
+        with_timeout(TIMEOUT, OUTBOX_POSITIONS.catch_up(&mut outbox.sql.client())).await?;
         let mut store = PostgresStore {
             outbox,
             table,

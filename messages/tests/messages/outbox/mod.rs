@@ -2,6 +2,7 @@
 
 mod branches;
 mod broker;
+mod copies;
 mod drivers;
 mod mariadb;
 mod order;
