@@ -29,8 +29,8 @@ use crate::subscriber::Unreadable;
 const MAX_CHECK_AGE: Duration = Duration::from_secs(3);
 
 const LOST_COMMITS: &str = "the database has lost the effects of acknowledged messages, as in a failover to an asynchronous standby or a \
-     restore, so the consumer handles no more. Stop the service, and have the broker replay the messages from before the loss, or accept the \
-     loss; then drop the dead letter `lost commits`, which `unanimo messages list` shows";
+     restore, so the consumer handles no more. Stop the service, and have the broker replay the messages from before the loss, or \
+     accept the loss; then drop the dead letter `lost commits`, which `unanimo messages list` shows";
 
 /// A database that counts its connections, each of which may lead to another server.
 pub(super) struct WatchedDatabase<D> {

@@ -296,7 +296,8 @@ impl<D: Database> Work<D> {
         }
         Ok(Some(Attempt::Failed(AttemptError::Permanent(format!(
             "the message's id is older than the inbox's window, so it is unknown whether the message was handled. Retry it if its effects \
-             are missing, and drop it otherwise. To handle all such messages as new, add {LATE_MESSAGES} to the environment variable {ACCEPT}"
+             are missing, and drop it otherwise. To handle all such messages as new, add {LATE_MESSAGES} to the environment \
+             variable {ACCEPT}"
         )))))
     }
 
