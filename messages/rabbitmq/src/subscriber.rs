@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use futures::{FutureExt as _, StreamExt as _};
 use lapin::options::{BasicAckOptions, BasicConsumeOptions, BasicQosOptions, QueueDeclareOptions};
+use lapin::protocol::{AMQPErrorKind, AMQPSoftError};
 use lapin::types::{AMQPValue, FieldTable, ShortString};
 use lapin::{Channel, Consumer};
 use tokio::task::JoinSet;
@@ -101,20 +102,23 @@ impl Subscription {
         if exclusive {
             stand_by(target, &channel, &name).await?;
         }
-        let consume = async {
-            channel.basic_qos(prefetch, BasicQosOptions::default()).await?;
-            let options = BasicConsumeOptions {
-                exclusive,
-                ..BasicConsumeOptions::default()
-            };
-            let mut arguments = FieldTable::default();
-            arguments.insert(
-                "x-consumer-timeout".into(),
-                AMQPValue::LongLongInt(CONSUMER_TIMEOUT.into()),
-            );
-            channel.basic_consume(name, "".into(), options, arguments).await
-        };
-        let consumer = target.with_timeout(consume).await?;
+        let mut arguments = FieldTable::default();
+        arguments.insert(
+            "x-consumer-timeout".into(),
+            AMQPValue::LongLongInt(CONSUMER_TIMEOUT.into()),
+        );
+        let consuming = consume(&channel, name.clone(), prefetch, exclusive, arguments);
+        let mut consumer = target.with_timeout(consuming).await?;
+        // RabbitMQ 4.3 has no timeout for a classic queue, and rejects the argument there. The type of an unchecked queue is unknown.
+        let reply = consumer.as_ref().err().and_then(failure::reply);
+        if matches!(
+            reply,
+            Some((AMQPErrorKind::Soft(AMQPSoftError::PRECONDITIONFAILED), _))
+        ) {
+            let channel = target.with_timeout(connection.channel()).await??;
+            let consuming = consume(&channel, name, prefetch, exclusive, FieldTable::default());
+            consumer = target.with_timeout(consuming).await?;
+        }
         let consumer = consumer.map_err(|error| failure::consume_failure(&error, queue))?;
         connection.keep(consumer.clone());
         Ok(Self { consumer, connection })
@@ -132,6 +136,21 @@ impl Subscription {
             }
         }
     }
+}
+
+async fn consume(
+    channel: &Channel,
+    queue: ShortString,
+    prefetch: u16,
+    exclusive: bool,
+    arguments: FieldTable,
+) -> lapin::Result<Consumer> {
+    channel.basic_qos(prefetch, BasicQosOptions::default()).await?;
+    let options = BasicConsumeOptions {
+        exclusive,
+        ..BasicConsumeOptions::default()
+    };
+    channel.basic_consume(queue, "".into(), options, arguments).await
 }
 
 /// Waits until the queue has no consumer, because the server refuses an exclusive one until then.
