@@ -157,6 +157,21 @@ impl BrokerArguments {
 }
 
 impl Publisher for Broker {
+    fn check(&self) -> Result<(), String> {
+        match self {
+            #[cfg(feature = "kafka")]
+            Self::Kafka(publisher) => publisher.check(),
+            #[cfg(feature = "nats")]
+            Self::Nats(publisher) => publisher.check(),
+            #[cfg(feature = "rabbitmq")]
+            Self::RabbitMq(publisher) => publisher.check(),
+            #[cfg(feature = "redis")]
+            Self::Redis(publisher) => publisher.check(),
+            #[cfg(feature = "sqs")]
+            Self::Sqs(publisher) => publisher.check(),
+        }
+    }
+
     async fn publish(&self, message: &Message) -> Result<(), PublishError> {
         match self {
             #[cfg(feature = "kafka")]
