@@ -112,6 +112,7 @@ const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 27] = [
     ("unanimo-messages-nats", BROKER),
     ("unanimo-messages-redis", BROKER),
     ("unanimo-messages-rabbitmq", BROKER),
+    ("unanimo-messages-pubsub", BROKER),
     ("unanimo-messages-sqs", BROKER),
     ("unanimo-messages-webhooks", BROKER),
     // A program, which reuses the log, the signal handling and the metrics port of the coordinator.
