@@ -68,6 +68,11 @@ impl Copies {
             client: connect(&staging_url).await,
             url: staging_url,
         };
+        // Ages the dump. With a recent heartbeat of the original in it, the copy would register both addresses for some seconds.
+        let aged = "update unanimo_processes set seen = seen - interval '1 hour'";
+        if !has_folder {
+            staging.client.batch_execute(aged).await.unwrap();
+        }
         let mut copy = options(2);
         if let Some(folder) = &mut copy.data {
             let journal = folder.join("journal");
