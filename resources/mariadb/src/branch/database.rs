@@ -103,20 +103,21 @@ impl Database {
         };
         let [operations, holds, finishing] =
             [operations, holds, finishing].map(|settings| format!("{settings}; {access}"));
-        let pool = |settings, size: usize| {
+        let pool = |settings, size: usize, runs_operations| {
             let (target, names) = (Arc::clone(&target), names.clone());
             Pool::new(
                 ParticipantDialer {
                     target,
                     names,
                     settings,
+                    runs_operations,
                 },
                 size,
             )
         };
         Self {
             branches: Branches::default(),
-            holds: pool(holds, options.connections),
+            holds: pool(holds, options.connections, true),
             connections_with_holds: options.max_connections() + options.connections,
             hold_expiry: HoldExpiry::new(
                 options.participant.clone(),
@@ -124,8 +125,8 @@ impl Database {
                 options.operation_timeout.min(MAX_TIMEOUT),
                 options.sweep_pause,
             ),
-            operations: pool(operations, options.connections),
-            finishing: pool(finishing, options.finishing_connections),
+            operations: pool(operations, options.connections, true),
+            finishing: pool(finishing, options.finishing_connections, false),
             decision_queue: DecisionQueue::new(options.finishing_connections),
             operation_timeout: options.operation_timeout.min(MAX_TIMEOUT),
             journal: Journal::default(),

@@ -19,10 +19,9 @@ pub(crate) const XA_DENIED: u16 = 1401;
 /// A null value in a `not null` column. In the `participant` column of a promise it means that this process has lost its liveness lock, or
 /// that the transaction is closed.
 const NO_PARTICIPANT: u16 = 1048;
-/// A lock timeout, after which the server rolls back the whole transaction only with `innodb_rollback_on_timeout`.
-pub(crate) const LOCK_TIMEOUT: u16 = 1205;
-/// The errors after which the server rolls back the whole transaction: a deadlock, a changed row, too many locks.
-pub(crate) const ROLLS_BACK: [u16; 3] = [1213, 1020, 1206];
+/// The errors after which the server has rolled back the whole transaction: a deadlock, a changed row, too many locks, and with
+/// `innodb_rollback_on_timeout` a lock timeout.
+pub(crate) const MAY_ROLL_BACK: [u16; 4] = [1213, 1020, 1206, 1205];
 /// A write outside of the library's transaction, in a read-only session.
 pub(crate) const READ_ONLY: u16 = 1792;
 /// The table does not exist.

@@ -24,6 +24,8 @@ pub(crate) struct ParticipantDialer {
     pub(crate) names: Names,
     /// The statement that sets the session variables of each new connection.
     pub(crate) settings: String,
+    /// False for the pool that only carries out decisions and serves the journal.
+    pub(crate) runs_operations: bool,
 }
 
 /// A connection, with the state of its session.
@@ -36,6 +38,7 @@ pub(crate) struct PooledConnection {
     /// The server's version.
     pub(crate) version: (u16, u16, u16),
     pub(crate) baseline: Baseline,
+    pub(crate) runs_operations: bool,
     /// The query that takes the connection's named lock, and returns whether it has.
     take_lock: String,
 }
@@ -55,6 +58,7 @@ impl Dialer for ParticipantDialer {
             version: connection.server_version(),
             connection: Arc::new(Mutex::new(CheckedConnection::new(connection))),
             baseline,
+            runs_operations: self.runs_operations,
             take_lock,
         })
     }

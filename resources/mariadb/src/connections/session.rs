@@ -13,7 +13,7 @@ use tokio::sync::{OwnedMutexGuard, OwnedSemaphorePermit};
 use unanimo_participant::TransactionId;
 
 use super::checked::CheckedConnection;
-use super::failure::{BoxError, Failure, LOCK_TIMEOUT, ROLLS_BACK, log_if_fault};
+use super::failure::{BoxError, Failure, MAY_ROLL_BACK, log_if_fault};
 use super::pool::Lease;
 use super::sql::Sql;
 use crate::flavor::Flavor;
@@ -25,6 +25,9 @@ pub(crate) const BEGIN: &str = "start transaction read write; savepoint unanimo_
 /// Rolls back an SQL transaction in which a service's method has run. Also unlocks tables, because the locks of `LOCK TABLES` survive a
 /// plain rollback, and would stay on the idle connection.
 pub(crate) const ROLLBACK: &str = "rollback; unlock tables";
+/// Counts the statements that have begun or committed a transaction since the last reset, also within stored procedures. After the server's
+/// own rollback, which removes the guard, nothing else shows an earlier commit.
+const COUNT_BOUNDARIES: &str = "show session status where variable_name in ('Com_begin', 'Com_commit')";
 
 /// An open SQL transaction. Dropping it closes the connection, and the server rolls back, unless the branch is prepared.
 pub(crate) struct Session {
@@ -84,21 +87,20 @@ impl Session {
     /// Replaces the refusal of a `reserve` if it has ended its SQL transaction first, as a helper with its own `BEGIN` and `COMMIT` does.
     /// The refusal would report a clean abort, or invite a retry that repeats the committed changes.
     pub(crate) async fn check_refusal(&self, failure: Failure) -> Failure {
-        let is_refusal = matches!(failure, Failure::Refused(_) | Failure::Busy(_));
-        if !is_refusal || ROLLS_BACK.iter().any(|code| failure.has_code(*code)) {
+        if !matches!(failure, Failure::Refused(_) | Failure::Busy(_)) {
             return failure;
         }
-        let check = match failure.has_code(LOCK_TIMEOUT) {
+        let has_ended = match MAY_ROLL_BACK.iter().any(|code| failure.has_code(*code)) {
             true => self
-                .rows::<bool>("select @@innodb_rollback_on_timeout")
+                .rows::<(String, u64)>(COUNT_BOUNDARIES)
                 .await
-                .is_ok_and(|rows| rows == [false]),
-            false => true,
+                .is_ok_and(|counts| {
+                    // The library's own `start transaction` is the first.
+                    counts.iter().map(|(_, count)| count).sum::<u64>() > 1
+                }),
+            false => matches!(self.run(RELEASE_GUARD).await, Err(Failure::Ended)),
         };
-        match check && matches!(self.run(RELEASE_GUARD).await, Err(Failure::Ended)) {
-            true => Failure::Ended,
-            false => failure,
-        }
+        if has_ended { Failure::Ended } else { failure }
     }
 
     /// Runs statements of this library.
@@ -188,14 +190,15 @@ impl Session {
         self.lease.permit()
     }
 
-    /// Returns the connection to the pool, if it is reusable, and resets a session that was lent. The SQL transaction must have ended.
+    /// Returns the connection to the pool, if it is reusable. The SQL transaction must have ended. Resets a session that was lent, and one in
+    /// which a `reserve` may run next, so that [`COUNT_BOUNDARIES`] counts from zero.
     pub(crate) fn end(mut self) {
         if self.lease.is_reusable()
             && let Ok(connection) = self.connection()
         {
-            match self.transaction.get() {
-                Some(_) => self.lease.start_reset(connection),
-                None => drop(connection),
+            match self.transaction.get().is_some() || self.lease.runs_operations {
+                true => self.lease.start_reset(connection),
+                false => drop(connection),
             }
             self.lease.release();
         }

@@ -199,6 +199,51 @@ async fn a_reserve_that_commits_and_then_refuses_reports_no_clean_abort_and_invi
     }
 }
 
+/// After a deadlock the server has removed the guard, whether or not the service has committed before.
+#[tokio::test]
+async fn a_deadlock_invites_a_retry_only_if_the_reserve_has_committed_nothing() {
+    let deadlock = "signal sqlstate '40001' set mysql_errno = 1213";
+    for has_folder in [true, false] {
+        let world = World::new(&format!("stray_deadlock_{has_folder}")).await;
+        let manager = match has_folder {
+            true => world.reserving().await,
+            false => ReservingProcess::start(&world, "127.0.0.1:1").await.manager,
+        };
+        world.run(&define("start transaction")).await;
+        let mut numbers = 1..;
+        let mut refuse = async |statements: &[&str]| {
+            no(&manager, numbers.next().unwrap(), Script::new(statements).bytes()).await
+        };
+        for ending in ["begin", "call decide()", "commit and chain"] {
+            let reason = refuse(&[SELL, ending, deadlock]).await;
+            assert!(
+                reason.contains(NOT_CLEAN) && !reason.starts_with("busy:"),
+                "{reason}"
+            );
+            let reason = refuse(&[SELL, "rollback", deadlock]).await;
+            assert!(reason.starts_with("busy:"), "{reason}");
+        }
+        assert_eq!(world.lamps().await.1, 3);
+    }
+}
+
+#[tokio::test]
+async fn the_commits_of_the_library_do_not_turn_a_deadlock_into_a_stray_commit() {
+    let world = World::new("own_commits").await;
+    let holds = world.reserving().await.holds().await.unwrap();
+    let deadlock = Script::new(&["signal sqlstate '40001' set mysql_errno = 1213"]).bytes();
+    for _ in 0..5 {
+        // A renewal commits without running a method.
+        let renewed = holds.hold(&id("kept"), Script::new(&[SELL]).bytes(), HOUR).await;
+        assert_eq!(renewed.unwrap(), Vote::Yes);
+        let vote = holds.hold(&id("cart"), deadlock.clone(), HOUR).await.unwrap();
+        assert!(
+            matches!(&vote, Vote::No { reason } if reason.starts_with("busy:")),
+            "{vote:?}"
+        );
+    }
+}
+
 #[tokio::test]
 async fn nothing_is_written_after_a_stray_end_and_the_end_is_reported() {
     for (number, ending) in mistakes::endings(Dialect::MariaDb).iter().enumerate() {
