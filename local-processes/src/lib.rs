@@ -7,7 +7,7 @@
 //! if the process is killed.
 //!
 //! A [`Server`] is a private database server, [`PostgresServer`] or [`MariaDbServer`] (also for MySQL), or a private broker:
-//! [`KafkaServer`], [`NatsServer`], [`RabbitMqServer`], [`RedisServer`] or [`SqsServer`]. A [`PrometheusServer`] scrapes the metrics of the
+//! [`KafkaBroker`], [`NatsServer`], [`RabbitMqServer`], [`RedisServer`] or [`SqsServer`]. A [`PrometheusServer`] scrapes the metrics of the
 //! processes.
 //!
 //! Left out: status queries and fault injection.
@@ -37,6 +37,7 @@ pub use ports::{NoFreePorts, PortBlock};
 pub use process_tree::children_of;
 pub use processes::Processes;
 pub use servers::kafka::KafkaServer;
+pub use servers::kafka_broker::{KafkaBroker, KafkaListener};
 pub use servers::mariadb::{Flavor, MariaDbServer};
 pub use servers::nats::NatsServer;
 pub use servers::pgbouncer::PgBouncerServer;

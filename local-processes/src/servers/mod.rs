@@ -1,6 +1,8 @@
 //! Private servers for tests and examples: databases, brokers and Prometheus, each with a folder and a port of its own.
 
+mod java;
 pub(crate) mod kafka;
+pub(crate) mod kafka_broker;
 pub(crate) mod mariadb;
 pub(crate) mod nats;
 pub(crate) mod pgbouncer;

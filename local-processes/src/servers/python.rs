@@ -31,14 +31,23 @@ pub(crate) fn python_with(packages: &[&str], folder: &Path) -> io::Result<PathBu
     })
 }
 
-/// The interpreter of the environment with this name. Calls `create` with the environment's folder, unless an earlier call has succeeded.
+/// The interpreter of the environment with this name, which `create` installs once.
 fn environment(
     folder: &Path,
     name: &str,
     create: impl FnOnce(&Path) -> io::Result<()>,
 ) -> io::Result<PathBuf> {
+    Ok(install_once(folder, name, create)?.join("bin/python"))
+}
+
+/// The folder of the installation with this name, below `folder`. Calls `create` with it, unless an earlier call has succeeded.
+pub(crate) fn install_once(
+    folder: &Path,
+    name: &str,
+    create: impl FnOnce(&Path) -> io::Result<()>,
+) -> io::Result<PathBuf> {
     fs::create_dir_all(folder)?;
-    // Another test program may be creating the same environment.
+    // Another test program may be creating the same installation.
     let lock = File::create(folder.join(format!("{name}.lock")))?;
     lock.lock()?;
     let folder = folder.join(name);
@@ -47,7 +56,7 @@ fn environment(
         create(&folder)?;
         fs::write(complete, "")?;
     }
-    Ok(folder.join("bin/python"))
+    Ok(folder)
 }
 
 fn venv() -> Command {

@@ -294,9 +294,14 @@ pub(crate) fn find_program(
 
 /// Runs a program until it exits. After a failure the error contains its output.
 pub(crate) fn run(program: &'static str, command: &mut Command) -> Result<(), ServerError> {
+    output_of(program, command).map(drop)
+}
+
+/// Like [`run`], and returns the program's standard output.
+pub(crate) fn output_of(program: &'static str, command: &mut Command) -> Result<String, ServerError> {
     let done = system(format!("run {program}"), command.output())?;
     if done.status.success() {
-        return Ok(());
+        return Ok(String::from_utf8_lossy(&done.stdout).into_owned());
     }
     Err(ServerError::Failed {
         program,
