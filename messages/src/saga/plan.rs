@@ -64,12 +64,11 @@ impl<C, S> Plan<C, S> {
     }
 
     /// Whether the next action is a call whose key the external service may have forgotten since an earlier attempt. No attempt is
-    /// recorded before it is made, so this assumes one at the earliest possible time. A call that has returned `Waiting` is exempt: it has
-    /// stored its result, and has asked to be called again.
+    /// recorded before it is made, so this assumes one at the earliest possible time. This includes a call that has returned
+    /// `Waiting`, which may send its request again each time.
     pub(super) fn is_key_expired(&self, record: &Record, now: i64) -> bool {
         let is_old = |step: &Step<C, S>| now >= after(record.since, step.key_lifetime);
         matches!(self.action(record), Ok(Some(Action::Call(_))))
-            && !record.has_waited()
             && self.find(&record.step).is_some_and(is_old)
     }
 

@@ -89,8 +89,6 @@ pub(super) struct Manifest {
     pub(super) ahead: Vec<String>,
     /// The steps that have a compensation in any version that has stored the saga.
     pub(super) compensations: BTreeSet<String>,
-    /// The [`Record::since`] of the last step or compensation that has returned `Waiting`.
-    pub(super) waited: Option<i64>,
 }
 
 impl Record {
@@ -152,22 +150,6 @@ impl Record {
         self.manifest
             .as_ref()
             .is_some_and(|manifest| manifest.compensations.contains(step))
-    }
-
-    /// Records that the current step or compensation has returned `Waiting`.
-    pub(super) fn wait(&mut self) {
-        self.add_effect();
-        if let Some(manifest) = &mut self.manifest {
-            manifest.waited = Some(self.since);
-        }
-    }
-
-    /// Whether the current call has returned `Waiting`.
-    pub(super) fn has_waited(&self) -> bool {
-        match &self.manifest {
-            Some(manifest) => manifest.waited == Some(self.since),
-            None => self.status == Status::Running && self.effects.last() == Some(&self.step),
-        }
     }
 
     /// The idempotency keys for a call of the current step or its compensation.

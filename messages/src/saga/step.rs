@@ -189,7 +189,8 @@ impl<C: 'static, S: 'static> Step<C, S> {
 
     /// Sets for how long the external service remembers an idempotency key, instead of 23 hours. The time counts from when the saga reaches
     /// the step, or its compensation. A later attempt could repeat the effect of an earlier one, so the saga waits for an operator instead:
-    /// see [`Sagas::repeat_call`](super::Sagas::repeat_call). Use `Duration::MAX` for a call that is safe to repeat at any time.
+    /// see [`Sagas::repeat_call`](super::Sagas::repeat_call). This also holds for a call that has returned [`Progress::Waiting`]. Use
+    /// `Duration::MAX` for a call that is safe to repeat at any time, such as one that only polls.
     #[must_use]
     pub fn key_lifetime(self, key_lifetime: Duration) -> Self {
         Self { key_lifetime, ..self }

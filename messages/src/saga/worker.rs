@@ -255,7 +255,7 @@ impl<D: Database, S: Serialize + DeserializeOwned + Send + 'static> Worker<D, S>
                         plan.fail(&mut record, excerpt(&reason).into_owned(), now());
                     }
                     Progress::Waiting => {
-                        record.wait();
+                        record.add_effect();
                         if is_late {
                             let reason = format!("step {} timed out", record.step);
                             plan.fail(&mut record, reason, now());

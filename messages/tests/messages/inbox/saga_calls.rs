@@ -133,10 +133,10 @@ async fn a_late_call_is_made_if_its_key_lasts_and_abandoned_after_its_deadline()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_call_that_waits_outlasts_its_key() {
+async fn a_call_that_has_waited_is_not_repeated_after_its_key_has_expired() {
     let poll = async |_: CallKeys, order: &mut Order| -> Result<Progress, BoxError> {
-        order.number += 1;
-        Ok(match order.number {
+        order.log.push("poll".to_owned());
+        Ok(match order.log.len() {
             1 => Progress::Waiting,
             _ => Progress::Done,
         })
@@ -152,8 +152,14 @@ async fn a_call_that_waits_outlasts_its_key() {
         process.abort();
         assert!(process.await.unwrap_err().is_cancelled());
         let process = shop.run(&version(Duration::ZERO), "polls", shop.database(), quick());
-        shop.sagas("polls").retry("42").await.unwrap();
-        wait_for(&shop.sagas("polls"), "42", Status::Finished).await;
+        let sagas = shop.sagas("polls");
+        sagas.retry("42").await.unwrap();
+        assert_eq!(wait_for(&sagas, "42", Status::NeedsOperator).await, ["poll"]);
+        process.abort();
+        assert!(process.await.unwrap_err().is_cancelled());
+        let process = shop.run(&version(Duration::MAX), "polls", shop.database(), quick());
+        sagas.retry("42").await.unwrap();
+        assert_eq!(wait_for(&sagas, "42", Status::Finished).await, ["poll"; 2]);
         process.abort();
     }
 }
