@@ -125,10 +125,6 @@ impl DatabaseWatch {
 
     /// Remembers the marks of a handler that has succeeded.
     pub(super) fn record(&self, start: &HandlerStart, rows: Vec<MarkRow>) {
-        // A saga notices a loss by the revision of its next command, and resumes at the stored step.
-        if self.inbox.is_of_saga() {
-            return;
-        }
         let mut history = self.history();
         for row in rows.into_iter().filter(|row| row.is_kept_by(&self.inbox)) {
             history.commits += 1;

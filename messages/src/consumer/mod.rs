@@ -114,8 +114,13 @@ impl<S: Subscriber, D: Database> Consumer<S, D> {
             handler_timeout,
         });
         let handler = move |message| async move { transactions.handle(handler, message).await };
-        let mut consumer = Consumer::new(self.inbox, self.subscriber, database).options(options);
-        consumer.mapping = self.mapping;
+        let consumer = Consumer {
+            inbox: self.inbox,
+            subscriber: self.subscriber,
+            database,
+            options,
+            mapping: self.mapping,
+        };
         consumer.run(handler, stop).await;
     }
 
@@ -134,8 +139,7 @@ impl<S: Subscriber, D: Database> Consumer<S, D> {
         let stop_timeout = self.options.stop_timeout;
         let handler =
             Arc::new(move |message| -> BoxFuture<'static, _> { Box::pin(handler.clone()(message)) });
-        let mut work = Work::new(self.inbox, self.database, self.options, handler);
-        work.mapping = self.mapping;
+        let work = Work::new(self.inbox, self.database, self.options, handler, self.mapping);
         let work = Arc::new(work);
         let mut background = JoinSet::new();
         background.spawn(run_retry_loop(Arc::clone(&work)));

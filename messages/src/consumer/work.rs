@@ -12,7 +12,6 @@ use tokio::sync::{Notify, Semaphore};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use unanimo_core::causes;
-use unanimo_sql::check::{ACCEPT, is_accepted};
 use unanimo_sql::redact::redacted_chain;
 use unanimo_sql::{BoxError, Database, EarlyEnd};
 use unanimo_trace::{FailureLog, Span, SpanKind, TraceContext};
@@ -22,8 +21,8 @@ use super::guard::guard;
 use super::metrics::ConsumerMetrics;
 use super::options::ConsumerOptions;
 use crate::causes::Causes;
-use crate::dead_letters::{MessageResult, Queue, RUN_COMMAND, Reason};
-use crate::inbox::{Inbox, collect_findings};
+use crate::dead_letters::{MessageResult, Queue, Reason, is_saga_command};
+use crate::inbox::{Inbox, collect_findings, late_error};
 use crate::message::Message;
 use crate::outage::Outage;
 use crate::subscriber::Unreadable;
@@ -40,9 +39,6 @@ const MAX_OUTAGE_BACKOFF: Duration = Duration::from_secs(5);
 pub(super) const PARTLY_COMMITTED: &str = "the message may be partly committed: the handler's transaction ended early, as in a stored procedure or \
                                 at DDL, and its later statements are rolled back. Correct the handler, and retry the message; then check \
                                 its effects, because the retry skips it if its mark is committed";
-
-/// The name with which [`ACCEPT`] lets the handler run for late messages.
-const LATE_MESSAGES: &str = "late_messages";
 
 /// A service's handler.
 pub(super) type Handler = Arc<dyn Fn(Message) -> BoxFuture<'static, Result<(), BoxError>> + Send + Sync>;
@@ -69,7 +65,7 @@ pub(super) struct Work<D: Database> {
     /// Notified when a message has succeeded and the in-flight limit is reached. Failing messages then make one last attempt without
     /// backoff.
     pub(super) room_needed: Notify,
-    pub(super) mapping: Option<Mapping>,
+    mapping: Option<Mapping>,
     handler: Handler,
     running: Semaphore,
     /// Rate limits for dead letters that are retried, and for those that need an operator.
@@ -122,7 +118,13 @@ impl From<BoxError> for SettleError {
 }
 
 impl<D: Database> Work<D> {
-    pub(super) fn new(inbox: Inbox, database: D, options: ConsumerOptions, handler: Handler) -> Self {
+    pub(super) fn new(
+        inbox: Inbox,
+        database: D,
+        options: ConsumerOptions,
+        handler: Handler,
+        mapping: Option<Mapping>,
+    ) -> Self {
         let consumer = inbox.consumer();
         let (watch, database) = DatabaseWatch::new(&inbox, database, options.parallel);
         Self {
@@ -139,7 +141,7 @@ impl<D: Database> Work<D> {
             room_needed: Notify::new(),
             warnings: FailureLog::default(),
             errors: FailureLog::default(),
-            mapping: None,
+            mapping,
             handler,
             inbox,
         }
@@ -286,7 +288,7 @@ impl<D: Database> Work<D> {
     /// Decides without the handler about a message whose mark may have expired. None if the handler can run.
     pub(super) async fn judge_late(&self, message: &Message) -> Result<Option<Attempt>, BoxError> {
         // A saga recognises a repeated command by its revision.
-        if !self.inbox.is_late(message) || message.kind == RUN_COMMAND || is_accepted(LATE_MESSAGES) {
+        if !self.inbox.needs_operator(&message.id) || is_saga_command(message) {
             return Ok(None);
         }
         // Limits the number of connections.
@@ -294,11 +296,8 @@ impl<D: Database> Work<D> {
         if self.queue.has_handled(&self.inbox, message).await? {
             return Ok(Some(Attempt::Done));
         }
-        Ok(Some(Attempt::Failed(AttemptError::Permanent(format!(
-            "the message's id is older than the inbox's window, so it is unknown whether the message was handled. Retry it if its effects \
-             are missing, and drop it otherwise. To handle all such messages as new, add {LATE_MESSAGES} to the environment \
-             variable {ACCEPT}"
-        )))))
+        let error = late_error("Retry it if its effects are missing, and drop it otherwise");
+        Ok(Some(Attempt::Failed(AttemptError::Permanent(error))))
     }
 
     /// Runs the handler as attempt `number`. Returns an error if the database is unfit, or if it is unknown whether the effects of the last
@@ -318,7 +317,10 @@ impl<D: Database> Work<D> {
         let start = self.watch.admit(&self.queue).await?;
         let (handled, findings) = collect_findings(Box::pin(self.handle(message.clone()))).await;
         let Err(error) = handled else {
-            self.watch.record(&start, findings.new_marks);
+            // A saga notices a lost step by the revision of its next command, and resumes at the stored step.
+            if !is_saga_command(message) {
+                self.watch.record(&start, findings.new_marks);
+            }
             if findings.has_duplicate
                 && let Some(error) = earlier_error
             {

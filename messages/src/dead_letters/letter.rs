@@ -81,9 +81,13 @@ pub(crate) fn message_ordering_key(key: &str) -> String {
 /// that a refused message delays neither the saga's deadline nor its compensations.
 pub(super) fn dead_letter_ordering_key(delivered: &MessageResult) -> String {
     match delivered {
-        Ok(message) if message.kind.starts_with(COMMAND) => command_ordering_key(&message.key),
+        Ok(message) if is_saga_command(message) => command_ordering_key(&message.key),
         _ => ordering_key(delivered),
     }
+}
+
+pub(crate) fn is_saga_command(message: &Message) -> bool {
+    message.kind.starts_with(COMMAND)
 }
 
 pub(crate) fn command_ordering_key(saga: &str) -> String {

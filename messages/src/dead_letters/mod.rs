@@ -15,7 +15,7 @@ use unanimo_sql::{
 use crate::inbox::{Inbox, Mark};
 pub(crate) use connections::connections;
 pub use letter::{DeadLetter, to_micros};
-pub(crate) use letter::{MessageResult, RUN_COMMAND, ordering_key};
+pub(crate) use letter::{MessageResult, RUN_COMMAND, is_saga_command, ordering_key};
 #[cfg(feature = "sagas")]
 pub(crate) use letter::{command_ordering_key, excerpt, from_micros, message_ordering_key};
 pub(crate) use queue::{Claim, LEASE, Queue, Reason};
@@ -103,7 +103,8 @@ impl<D: Database> DeadLetters<D> {
         Ok(())
     }
 
-    /// Retries all messages of a consumer that wait for an operator, except unreadable ones. Returns their count.
+    /// Retries all messages of a consumer that wait for an operator, except unreadable ones. Returns their count. A message that has
+    /// arrived after the inbox's window stops again, because it may have had its effects: only [`retry`](Self::retry) lets it through.
     ///
     /// # Errors
     ///

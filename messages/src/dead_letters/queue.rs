@@ -21,7 +21,7 @@ use crate::message::Message;
 /// process claims the key.
 pub(crate) const LEASE: Duration = Duration::from_secs(10);
 
-/// Returns a row if this letter was already [late](Inbox::is_late) at its arrival, and has no error yet that an operator could have seen.
+/// Returns a row if this letter was already [late](Inbox::is_late) at its arrival, and no operator has retried it singly.
 static FIND_UNREPORTED_LATE: Statement = Statement::new(
     "select 1 from unanimo_dead_letters l join unanimo_blocked_keys k on k.consumer = l.consumer and k.lane = l.lane \
      where l.number = $1 and l.mark = $2 and k.error = ''",
@@ -221,7 +221,7 @@ impl<D: Database> Queue<D> {
     ) -> Result<(), BoxError> {
         let dialect = sql.dialect();
         let mark = match delivered {
-            Ok(message) if self.inbox.is_late(message) => late_mark(message),
+            Ok(message) if self.inbox.is_late(&message.id) => late_mark(message),
             _ => mark(delivered),
         };
         let identity = [
@@ -311,7 +311,7 @@ impl<D: Database> Queue<D> {
 
     /// Whether the first message of a key arrived late, and no operator has asked for its retry.
     pub(crate) async fn is_unreported_late(&self, number: i64, message: &Message) -> Result<bool, BoxError> {
-        if !self.inbox.is_late(message) {
+        if !self.inbox.is_late(&message.id) {
             return Ok(false);
         }
         let mark = late_mark(message);

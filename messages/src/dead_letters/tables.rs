@@ -171,7 +171,10 @@ pub(super) static RETRY: Statement = Statement::new(
     "update unanimo_blocked_keys set attempts = 0, due = $1 where consumer = $2 and lane = $3",
 );
 
-/// Schedules a retry of all messages that wait for an operator, except unreadable ones, whose `attempts` is 0.
+/// Schedules a retry of all messages that wait for an operator, except unreadable ones, whose `attempts` is 0. Clears the error of a key
+/// with a late message, so that the consumer judges that message again: the operator has not looked for its effects.
 pub(super) static RETRY_ALL: Statement = Statement::new(
-    "update unanimo_blocked_keys set attempts = 0, due = $1 where consumer = $2 and due = $3 and attempts > 0",
+    "update unanimo_blocked_keys k set attempts = 0, due = $1, error = case when exists \
+     (select 1 from unanimo_dead_letters l where l.consumer = k.consumer and l.lane = k.lane and l.mark like 'late:%') \
+     then '' else error end where consumer = $2 and due = $3 and attempts > 0",
 );

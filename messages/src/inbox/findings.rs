@@ -55,6 +55,11 @@ pub(crate) async fn collect_findings<T>(work: impl Future<Output = T>) -> (T, Fi
         .await
 }
 
+/// Whether the caller runs within [`collect_findings`].
+pub(super) fn is_in_handler() -> bool {
+    FINDINGS.try_with(|_| ()).is_ok()
+}
+
 /// Has no effect outside of [`collect_findings`].
 pub(super) fn record_duplicate() {
     let _ = FINDINGS.try_with(|findings| findings.borrow_mut().has_duplicate = true);

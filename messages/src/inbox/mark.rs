@@ -18,12 +18,20 @@ use crate::offset::Offset;
 
 /// Identifies a message by its source and its id. In a distributed transaction the mark is part of an operation, and the branch of that
 /// operation stores it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Eq, Serialize, Deserialize)]
 #[serde(from = "MarkFields", into = "MarkFields")]
 pub struct Mark {
     fields: MarkFields,
     /// The UUID with the fingerprint of its source. None if `fields` has no fingerprint.
     qualified_id: Option<String>,
+    /// Whether the mark was made from a message, and not read from an operation.
+    is_local: bool,
+}
+
+impl PartialEq for Mark {
+    fn eq(&self, other: &Self) -> bool {
+        self.fields == other.fields
+    }
 }
 
 /// The serialised form of a [`Mark`].
@@ -60,6 +68,11 @@ impl Mark {
     /// The bare UUID, if it differs from [`id`](Self::id).
     pub(super) fn alias(&self) -> Option<&str> {
         self.qualified_id.as_ref().map(|_| self.fields.id.as_str())
+    }
+
+    /// The id that may be a bare UUID. None if the mark was read from an operation.
+    pub(super) fn local_id(&self) -> Option<&str> {
+        self.is_local.then_some(&self.fields.id)
     }
 
     pub(super) fn offset(&self) -> Option<&Offset> {
@@ -105,7 +118,10 @@ impl From<&Message> for Mark {
             }
         };
         let offset = message.offset.clone();
-        Self::from(MarkFields { id, day, offset })
+        Self {
+            is_local: true,
+            ..Self::from(MarkFields { id, day, offset })
+        }
     }
 }
 
@@ -115,6 +131,7 @@ impl From<MarkFields> for Mark {
         Self {
             qualified_id: (fingerprint >= MIN_FINGERPRINT).then(|| format!("{}.{fingerprint:x}", fields.id)),
             fields,
+            is_local: false,
         }
     }
 }

@@ -2,6 +2,7 @@
 
 mod compaction_cursors;
 mod findings;
+mod late;
 mod mark;
 mod offset_table;
 mod offsets;
@@ -20,6 +21,7 @@ use unanimo_sql::{BoxError, Connection, Database, Dialect, Sql, TIMEOUT, limit_s
 
 use crate::message::Message;
 pub(crate) use findings::{MarkRow, collect_findings};
+pub(crate) use late::late_error;
 pub use mark::Mark;
 pub(crate) use mark::{bounded, hash};
 pub use offsets::OffsetStore;
@@ -96,10 +98,14 @@ impl Inbox {
     /// # Errors
     ///
     /// The server cannot mark the message, or a lock wait has timed out. The transaction must be rolled back, and can then be retried.
+    ///
+    /// Or the message has no mark, and its id is a UUID with a time from before the window, so its mark may have expired. This error does
+    /// not occur in the task of a [`Consumer`](crate::Consumer)'s handler, which gets such a message only if an operator has retried it.
     pub async fn once(&self, sql: &mut impl Sql, message: impl Into<Mark>) -> Result<bool, BoxError> {
         let (mark, today): (Mark, _) = (message.into(), mark::day(SystemTime::now()));
         let is_new = self.mark_on(sql, &mark, today).await?;
         if is_new {
+            self.refuse_late(&mark)?;
             findings::record_new(&self.consumer, mark, today);
         } else {
             findings::record_duplicate();
@@ -221,18 +227,6 @@ impl Inbox {
             None => Ok(emptied),
             Some(error) => Err(error.into()),
         }
-    }
-
-    /// Whether the time in a message's id is so old that the mark of an earlier delivery may be deleted. The margin allows for a server
-    /// whose clock is a day ahead.
-    pub(crate) fn is_late(&self, message: &Message) -> bool {
-        let first_kept = mark::day(SystemTime::now()) - self.window - 1;
-        mark::day_in_id(&message.id).is_some_and(|day| day < first_kept)
-    }
-
-    /// Whether this is the inbox of a saga, which has further tables.
-    pub(crate) fn is_of_saga(&self) -> bool {
-        self.tables.len() > TABLES.len()
     }
 
     pub(crate) fn consumer(&self) -> &str {

@@ -34,7 +34,8 @@ impl Inbox {
     /// # Errors
     ///
     /// As [`Client::submit_with_key`], or `database` cannot be reached, or lacks a mark that the branch has found. The outcome may be
-    /// unknown: the handler should return the error, and the next attempt learns the outcome.
+    /// unknown: the handler should return the error, and the next attempt learns the outcome. Also refuses a message from before the
+    /// window, as [`once`](Self::once) does.
     pub async fn submit(
         &self,
         client: &Client,
@@ -44,7 +45,12 @@ impl Inbox {
         timeout: Duration,
     ) -> Result<Decision, BoxError> {
         let (began, started) = (SystemTime::now(), Instant::now());
-        let key = self.idempotency_key(message)?;
+        let mark = Mark::from(message);
+        if let Err(error) = self.refuse_late(&mark) {
+            let is_handled = self.has(database.connect().await?, message).await?;
+            return is_handled.then_some(Decision::Commit).ok_or(error);
+        }
+        let key = self.idempotency_key(&mark)?;
         let new_abort = match client.submit_with_key(&key, branches.clone(), timeout).await {
             Ok((transaction, Decision::Abort(reason))) => {
                 // A transaction from before this call belongs to an earlier attempt with the same idempotency key. The cause of its abort
@@ -83,8 +89,8 @@ impl Inbox {
         })
     }
 
-    fn idempotency_key(&self, message: &Message) -> Result<IdempotencyKey, KeyError> {
-        let key = format!("{} {}", self.consumer, Mark::from(message).id());
+    fn idempotency_key(&self, mark: &Mark) -> Result<IdempotencyKey, KeyError> {
+        let key = format!("{} {}", self.consumer, mark.id());
         IdempotencyKey::new(&key).or_else(|_| IdempotencyKey::new(&hash(&key)))
     }
 }

@@ -153,6 +153,26 @@ async fn processes_that_ignore_the_source_of_a_uuid_share_marks_and_operations()
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_inbox_without_a_consumer_refuses_a_message_from_before_the_kept_marks() {
+    for world in World::both("late_marks").await {
+        let (inbox, mut session) = (Inbox::new("billing"), world.connect().await);
+        let late = dated_message(1, 1, 10);
+        session.begin().await.unwrap();
+        let error = inbox.once(&mut session, &late).await.unwrap_err().to_string();
+        assert!(error.contains("older than the inbox's window"), "{error}");
+        session.rollback().await.unwrap();
+
+        // A branch follows its initiator, whose operator may have retried the message.
+        let mark: Mark = serde_json::from_value(serde_json::to_value(Mark::from(&late)).unwrap()).unwrap();
+        assert_eq!(mark, Mark::from(&late));
+        session.begin().await.unwrap();
+        assert!(inbox.once(&mut session, &mark).await.unwrap());
+        session.commit().await.unwrap();
+        assert!(!deliver(&inbox, &mut session, &late).await);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_message_from_before_the_kept_marks_waits_for_an_operator() {
     const HANDLED: [&str; 2] = [
         "select handled from effects where message_key = 0",
@@ -162,7 +182,7 @@ async fn a_message_from_before_the_kept_marks_waits_for_an_operator() {
         world.expect_keys(0..2).await;
         let (inbox, broker) = (Inbox::new("billing"), Broker::default());
         let marked = dated_message(1, 1, 10);
-        assert!(deliver(&inbox, &mut world.connect().await, &marked).await);
+        assert!(deliver(&inbox.clone().window(14), &mut world.connect().await, &marked).await);
         let undated = Message {
             time: UNIX_EPOCH + DAY,
             ..random_message()
@@ -197,6 +217,9 @@ async fn a_message_from_before_the_kept_marks_waits_for_an_operator() {
             "{}",
             first.error
         );
+        // A retry of all letters is no decision about this one.
+        assert_eq!(letters.retry_all("billing").await.unwrap(), 1);
+        wait_until("another stop", async || stopped(&late[0]).await.is_some()).await;
         letters.discard(first.number).await.unwrap();
         wait_until("the second letter", async || stopped(&late[1]).await.is_some()).await;
         assert_eq!(world.integers(HANDLED[0]).await, [0]);

@@ -1,9 +1,11 @@
 //! A database that goes back, after the consumer has acknowledged messages.
 
 use std::future::pending;
+use std::sync::Arc;
 
 use local_processes::PostgresServer;
 use tokio::task::{JoinHandle, block_in_place};
+use unanimo_messages::saga::{Progress, Saga, Step};
 use unanimo_messages::{
     BoxError, Connection as _, Consumer, Database as _, DeadLetters, Dialect, Inbox, Message,
     create_consumer_tables,
@@ -11,6 +13,9 @@ use unanimo_messages::{
 
 use super::broker::Broker;
 use super::consumers::quick;
+use super::crashing_database::CrashingSession;
+use super::saga_states::send_message;
+use super::sagas::{Checkout, Order, Shop};
 use super::session::{Service, Session};
 use super::world::{World, message, take_effect, wait_until};
 use crate::log;
@@ -41,6 +46,7 @@ async fn check_stop_and_replay(name: &str, world: &World, broker: &Broker, runni
     .await;
     assert_eq!(world.integers(EFFECTS).await, [0, 0]);
     restarted.abort();
+    restarted.await.unwrap_err();
 
     let replay = Broker::default();
     replay.send((1..=21).map(|number| message(number, 0)));
@@ -67,7 +73,11 @@ async fn a_consumer_stops_after_a_failover_that_has_lost_its_effects() {
     new.run("select pg_promote()").await;
 
     let hosts = format!("{},{}", primary.address(), standby.address());
-    let both = Service::new(&format!("postgres://postgres@{hosts}/postgres")).await;
+    // After `connect_timeout` the second host is tried as well, and during a stall it could win against the running primary.
+    let both = Service::new(&format!(
+        "postgres://postgres@{hosts}/postgres?connect_timeout=60"
+    ))
+    .await;
     let broker = Broker::default();
     let running = start("failed-over", &both, &broker);
     broker.send((1..=20).map(|number| message(number, 0)));
@@ -95,6 +105,20 @@ async fn wait_for_check(world: &World, name: &str) {
     }
 }
 
+/// Removes all marks and effects, and waits until the consumer has recorded the loss.
+async fn restore(world: &World) {
+    let marks: String = (0..40)
+        .map(|table| format!("delete from unanimo_inbox_{table:02}; "))
+        .collect();
+    world
+        .run(&format!(
+            "begin; {marks}update effects set handled = 0, last = 0; commit"
+        ))
+        .await;
+    let letters = "select count(*) from unanimo_dead_letters where id = 'lost commits'";
+    world.wait_for(1, letters).await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_consumer_stops_after_a_restore_into_its_running_server() {
     log::start();
@@ -105,19 +129,30 @@ async fn a_consumer_stops_after_a_restore_into_its_running_server() {
         broker.send((1..=20).map(|number| message(number, 0)));
         broker.until_empty().await;
         wait_for_check(&world, &name).await;
-        let marks: Vec<String> = (0..40)
-            .map(|table| format!("delete from unanimo_inbox_{table:02}"))
-            .collect();
-        let restore = format!(
-            "begin; {}; update effects set handled = 0, last = 0; commit",
-            marks.join("; ")
-        );
-        world.run(&restore).await;
-        world
-            .wait_for(1, "select count(*) from unanimo_dead_letters")
-            .await;
+        restore(&world).await;
         check_stop_and_replay(&name, &world, &broker, running).await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn sagas_stop_after_the_loss_of_a_message_to_one_of_them() {
+    let shop = Shop::start(World::new(Dialect::Postgres, "saga_lost_message").await).await;
+    let pay = async |_: &mut CrashingSession, _: &mut Order| -> Result<Progress, BoxError> {
+        Ok(Progress::Waiting)
+    };
+    let saga: Checkout = Saga::new("payments").step(Step::new("pay", pay));
+    let saga = Arc::new(saga.on_message(|order, _| {
+        order.number = 7;
+        Ok(())
+    }));
+    assert!(shop.begin(&saga, "42").await);
+    send_message(&shop, "payments").await;
+    let running = shop.run(&saga, "payments", shop.database(), quick());
+    let received = r#"select count(*) from unanimo_sagas where state like '{"number":7,%' and due = 9223372036854775807"#;
+    shop.world.wait_for(1, received).await;
+    wait_for_check(&shop.world, "payments").await;
+    restore(&shop.world).await;
+    running.abort();
 }
 
 #[tokio::test(flavor = "multi_thread")]

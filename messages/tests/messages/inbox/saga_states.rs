@@ -43,7 +43,7 @@ async fn error(shop: &Shop, name: &str) -> String {
         .unwrap()
 }
 
-async fn send_message(shop: &Shop, name: &str) {
+pub(super) async fn send_message(shop: &Shop, name: &str) {
     let event = Event {
         key: "42",
         kind: "Priced",

@@ -9,7 +9,7 @@ use tempfile::TempDir;
 use tokio::net::TcpListener;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
-use unanimo_client::{Client, Decision, Operation, ParticipantId};
+use unanimo_client::{Client, Decision, ErrorReason, IdempotencyKey, Operation, ParticipantId, SubmitError};
 use unanimo_coordinator::Config;
 use unanimo_messages::{BoxError, Consumer, Dialect, HANDLED, Inbox, Mark, Message};
 use unanimo_participant::{Participant, ParticipantOptions};
@@ -17,7 +17,7 @@ use unanimo_postgres::{Postgres, PostgresOptions, Sql, Vote};
 
 use super::broker::Broker;
 use super::consumers::{quick, until_empty};
-use super::world::{World, message, wait_until};
+use super::world::{World, dated_message, message, wait_until};
 use crate::servers::TIMEOUT;
 
 /// The operation of the consumer's own service.
@@ -53,7 +53,8 @@ struct Deployment {
 }
 
 impl Deployment {
-    async fn start() -> Self {
+    /// Also returns a client that has pinned an earlier cluster at the same address.
+    async fn start() -> (Self, Client) {
         let shop = Self {
             folder: tempfile::tempdir().unwrap(),
             ports: PortBlock::claim().unwrap(),
@@ -65,19 +66,18 @@ impl Deployment {
             .await;
         let stock = "create table stock (item text primary key, number bigint not null); insert into stock values ('lamp', 100), ('sofa', 0)";
         shop.stock.run(stock).await;
-        let (folder, address) = (shop.folder.path(), shop.ports.address(0));
-        let processes = Processes::<&str>::new(folder);
-        let config = NodeConfig {
-            cluster: "shop",
-            node: 1,
-            listen: &address,
-            data: &folder.join("coordinator"),
-            peers: vec![(1, address.clone())],
-            // A long timeout, because votes may wait for a stalled disk.
-            settings: "limits.voting_timeout_ms = 60000".parse().unwrap(),
-        };
-        let config = Config::load(&processes.write_config("coordinator", config).unwrap()).unwrap();
-        tokio::spawn(unanimo_coordinator::run(config, pending()));
+        let (survivor, lost) = (shop.client(), CancellationToken::new());
+        let running = tokio::spawn(unanimo_coordinator::run(
+            shop.config("lost"),
+            lost.clone().cancelled_owned(),
+        ));
+        survivor
+            .outcome(survivor.new_transaction(), TIMEOUT)
+            .await
+            .unwrap();
+        lost.cancel();
+        running.await.unwrap().unwrap();
+        tokio::spawn(unanimo_coordinator::run(shop.config("coordinator"), pending()));
 
         let options = shop.options("shipping", 1);
         let postgres = connect(&shop.shipping, &options).await;
@@ -85,7 +85,22 @@ impl Deployment {
         let options = shop.options("stock", 2);
         let postgres = connect(&shop.stock, &options).await;
         serve(options, postgres.operation(sell)).await;
-        shop
+        (shop, survivor)
+    }
+
+    fn config(&self, name: &'static str) -> Config {
+        let (folder, address) = (self.folder.path(), self.ports.address(0));
+        let processes = Processes::<&str>::new(folder);
+        let config = NodeConfig {
+            cluster: "shop",
+            node: 1,
+            listen: &address,
+            data: &folder.join(name),
+            peers: vec![(1, address.clone())],
+            // A long timeout, because votes may wait for a stalled disk.
+            settings: "limits.voting_timeout_ms = 60000".parse().unwrap(),
+        };
+        Config::load(&processes.write_config(name, config).unwrap()).unwrap()
     }
 
     fn options(&self, name: &str, port: u16) -> ParticipantOptions {
@@ -138,7 +153,7 @@ fn branches(message: &Message, item: &str) -> Vec<(ParticipantId, Operation)> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_message_has_its_effects_in_all_services_once() {
     const MESSAGES: u64 = 30;
-    let shop = Deployment::start().await;
+    let (shop, survivor) = Deployment::start().await;
     let broker = Broker::with_faults(100);
     let messages: Vec<Message> = (1..=MESSAGES)
         .map(|number| message(number, number % 10))
@@ -228,4 +243,62 @@ async fn a_message_has_its_effects_in_all_services_once() {
         shop.stock.integers("select sum(number)::bigint from stock").await,
         [70]
     );
+    check_refused_keys(&shop, &survivor, &messages[0]).await;
+    check_late_message(&shop, &client).await;
+}
+
+/// A cluster that was restored or formed anew refuses the keys of a client that knew its predecessor. The marks alone deduplicate then.
+async fn check_refused_keys(shop: &Deployment, survivor: &Client, handled: &Message) {
+    // Replaces the connection to the lost cluster, on which a request would have an unknown outcome.
+    survivor
+        .outcome(survivor.new_transaction(), TIMEOUT)
+        .await
+        .unwrap();
+    let (key, new) = (IdempotencyKey::new("any").unwrap(), message(33, 33));
+    let refused = survivor
+        .submit_with_key(&key, branches(&new, "lamp"), TIMEOUT)
+        .await;
+    assert!(
+        matches!(
+            refused,
+            Err(SubmitError::Refused {
+                reason: ErrorReason::WrongCluster,
+                ..
+            })
+        ),
+        "{refused:?}"
+    );
+    let (inbox, before) = (Inbox::new("shipping"), shop.shipped().await[0]);
+    for message in [handled, &new, &new] {
+        let submitted = inbox.submit(
+            survivor,
+            &shop.shipping.database,
+            message,
+            branches(message, "lamp"),
+            TIMEOUT,
+        );
+        assert_eq!(submitted.await.unwrap(), Decision::Commit);
+    }
+    assert_eq!(shop.shipped().await, [before + 1; 2]);
+}
+
+/// Without a consumer, a message from before the window commits only if its mark is found.
+async fn check_late_message(shop: &Deployment, client: &Client) {
+    let (inbox, late) = (Inbox::new("shipping"), dated_message(34, 34, 10));
+    let submit = async |inbox: &Inbox| {
+        inbox
+            .submit(
+                client,
+                &shop.shipping.database,
+                &late,
+                branches(&late, "lamp"),
+                TIMEOUT,
+            )
+            .await
+    };
+    let error = submit(&inbox).await.unwrap_err().to_string();
+    assert!(error.contains("older than the inbox's window"), "{error}");
+    for inbox in [&inbox.clone().window(14), &inbox] {
+        assert_eq!(submit(inbox).await.unwrap(), Decision::Commit);
+    }
 }
