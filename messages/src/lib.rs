@@ -56,7 +56,7 @@ pub use inbox::HANDLED;
 pub use inbox::{Inbox, Mark, OffsetStore};
 pub use message::Message;
 pub use offset::Offset;
-pub use outbox::{Event, MAX_CHARACTERS, MAX_PAYLOAD, Outbox, SendError};
+pub use outbox::{Event, EventWithHeaders, MAX_CHARACTERS, MAX_PAYLOAD, Outbox, SendError};
 pub use publisher::{PublishError, Publisher};
 pub use raw_message::RawMessage;
 #[cfg(any(feature = "mariadb", feature = "postgres"))]

@@ -10,18 +10,22 @@
 
 mod connection;
 mod gaps;
+mod keys;
 mod settled;
 mod setup;
 
 use std::collections::{HashMap, HashSet};
 use std::mem::replace;
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
+use tokio_util::task::AbortOnDropHandle;
 use unanimo_sql::BoxError;
 use unanimo_sql::mariadb::connector::Connector;
 
+use crate::relay::maintenance::{self, Maintenance};
 use crate::relay::options::{RelayError, RelayOptions};
 use crate::relay::queues::{OutboxRow, Refusal};
 use crate::relay::store::{OutboxDatabase, Page, READ_ONLY, Store};
@@ -64,8 +68,9 @@ const DELETE_RELEASED: &str = "delete from unanimo_outbox_refused where is_relea
 const COUNT_STOPPED: &str = "select count(*) from unanimo_outbox_refused";
 
 /// The address of an outbox.
+#[derive(Clone)]
 pub(crate) struct MariaDbDatabase {
-    connector: Connector,
+    connector: Arc<Connector>,
     source: String,
 }
 
@@ -78,7 +83,7 @@ impl MariaDbDatabase {
         let connected = connector.connect().await;
         connected.map_err(|error| RelayError::Database(error.into()))?;
         Ok(Self {
-            connector,
+            connector: Arc::new(connector),
             source: options.source.clone(),
         })
     }
@@ -94,6 +99,15 @@ impl MariaDbDatabase {
     }
 }
 
+impl Maintenance for MariaDbDatabase {
+    async fn maintain(&self) -> Result<Option<String>, BoxError> {
+        let mut outbox = self.connect().await?;
+        outbox.run(SETTINGS).await?;
+        keys::delete_unlocked(&mut outbox).await?;
+        outbox.apply_deferred_migrations().await
+    }
+}
+
 /// A row in a gap: its position, topic and key.
 type GapRow = (i64, String, String);
 
@@ -105,6 +119,7 @@ pub(crate) struct MariaDbStore {
     next_check: Instant,
     /// The positions of rows that were invisible to the last read's snapshot, although later messages with the same key were visible.
     invisible_rows: HashSet<i64>,
+    _maintenance: AbortOnDropHandle<()>,
 }
 
 impl OutboxDatabase for MariaDbDatabase {
@@ -136,6 +151,7 @@ impl OutboxDatabase for MariaDbDatabase {
             settled: is_interleaved.then(SettledPositions::default),
             next_check: Instant::now(),
             invisible_rows: HashSet::new(),
+            _maintenance: maintenance::start(self.clone()),
         })
     }
 }

@@ -3,6 +3,7 @@
 mod any_publisher;
 #[cfg(feature = "postgres")]
 mod log;
+mod maintenance;
 #[cfg(feature = "mariadb")]
 mod mariadb;
 mod metrics;
@@ -14,6 +15,7 @@ mod refusals;
 mod refused_messages;
 mod session;
 mod store;
+mod stored_headers;
 
 use std::sync::Arc;
 use std::time::Duration;

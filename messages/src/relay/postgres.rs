@@ -15,7 +15,8 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tokio_postgres::Row as SqlRow;
 use tokio_postgres::types::{FromSqlOwned, ToSql};
-use unanimo_sql::check::{POSTGRES_SETTINGS, refuse};
+use tokio_util::task::AbortOnDropHandle;
+use unanimo_sql::check::ServerCheck;
 use unanimo_sql::postgres::connector::Connector;
 use unanimo_sql::postgres::sql::Sql;
 use unanimo_sql::schema::{OUTBOX, prepare};
@@ -24,10 +25,12 @@ use unanimo_sql::{BoxError, POSTGRES_READ_COMMITTED, with_timeout};
 use crate::copied_tables::{OUTBOX_POSITIONS, refuse_unfinished_copy};
 use crate::message::Message;
 use crate::relay::log::Log;
+use crate::relay::maintenance::{self, BATCH, Maintenance};
 use crate::relay::options::{RelayError, RelayOptions};
 use crate::relay::queues::{OutboxRow, Refusal};
 use crate::relay::refused_messages::RefusedMessage;
 use crate::relay::store::{OutboxDatabase, Page, READ_ONLY, Store};
+use crate::relay::stored_headers::{HEADER_COLUMNS, parse_headers};
 
 /// Timeout of a statement, and of a new connection. The driver's `connect_timeout` covers only the TCP handshake, which the kernel
 /// completes even for a frozen server.
@@ -108,6 +111,11 @@ static READ_BETWEEN: LazyLock<String> = LazyLock::new(|| {
 const DELETE: &str =
     "delete from unanimo_outbox where position = any($1) and 'unanimo_outbox'::regclass::oid = $2";
 
+/// Deletes at most `$2` unlocked rows of keys above the hash `$1`. Returns the last hash, or null if there are none.
+const DELETE_KEYS: &str = "with deleted as (delete from unanimo_outbox_keys where hash = any(array(\
+                           select hash from unanimo_outbox_keys where hash > $1 order by hash limit $2 for update skip locked)) \
+                           returning hash) select max(hash) from deleted";
+
 const STOP: &str = "insert into unanimo_outbox_refused (aggregatetype, aggregateid, position, reason) \
                     select * from unnest($1::text[], $2::text[], $3::bigint[], $4::text[]) \
                     on conflict (aggregatetype, aggregateid) do update \
@@ -132,18 +140,23 @@ fn read(rows: &str, order: &str) -> String {
          measured as (select *, count(*) over () as total, coalesce(sum(octet_length(payload)) \
          over (order by position rows between unbounded preceding and 1 preceding), 0) as bytes_before from found) \
          select pg_current_snapshot()::text, exists (select from unanimo_outbox_refused where is_released), total, \
-         position, id::text, aggregatetype, aggregateid, type, payload, time, trace_parent, transaction::text, \
+         position, id::text, aggregatetype, aggregateid, type, payload, time, trace_parent, transaction::text, content_type, headers, \
          'unanimo_outbox'::regclass::oid, current_setting('transaction_read_only')::boolean \
-         from (values (true)) always left join measured on bytes_before <= $3 order by position"
+         from (values (true)) always left join (measured {HEADER_COLUMNS}) on bytes_before <= $3 order by position"
     )
 }
 
-/// The refused messages above the position `$1`, at most `$2`. The first twelve columns are those of [`read`].
-const REFUSED: &str = "select '', false, 1::bigint, one.position, id::text, one.aggregatetype, one.aggregateid, type, payload, one.time, \
-                       trace_parent, transaction::text, reason, refused.time from unanimo_outbox_refused refused \
-                       join unanimo_outbox one using (position) where position > $1 and not is_released order by position limit $2";
+/// The refused messages above the position `$1`, at most `$2`. The first fourteen columns are those of [`read`].
+static REFUSED: LazyLock<String> = LazyLock::new(|| {
+    format!(
+        "select '', false, 1::bigint, one.position, id::text, one.aggregatetype, one.aggregateid, type, payload, one.time, \
+         trace_parent, transaction::text, content_type, headers, reason, refused.time from unanimo_outbox_refused refused \
+         join (unanimo_outbox one {HEADER_COLUMNS}) using (position) where position > $1 and not is_released order by position limit $2"
+    )
+});
 
 /// The address of an outbox.
+#[derive(Clone)]
 pub(crate) struct PostgresDatabase {
     connector: Arc<Connector>,
     source: String,
@@ -189,8 +202,23 @@ impl PostgresDatabase {
 
 /// Refuses a server that could lose the commit of a message that the relay has sent.
 async fn check_server(sql: &Sql) -> Result<(), BoxError> {
-    let rows = sql.client().query_typed(POSTGRES_SETTINGS, &[]).await?;
-    Ok(refuse(rows.iter().map(|row| (row.get(0), row.get(1))))?)
+    ServerCheck::default().run(&mut sql.client()).await
+}
+
+impl Maintenance for PostgresDatabase {
+    async fn maintain(&self) -> Result<Option<String>, BoxError> {
+        let outbox = self.connect().await?;
+        with_timeout(TIMEOUT, outbox.sql.client().batch_execute(SETTINGS)).await?;
+        let (mut after, limit) = (Some(i64::MIN), i64::try_from(BATCH)?);
+        while after.is_some() {
+            let deleted = outbox.query(DELETE_KEYS, &[&after, &limit]).await?;
+            after = deleted
+                .first()
+                .ok_or("the database returned no row")?
+                .try_get(0)?;
+        }
+        with_timeout(TIMEOUT, OUTBOX.apply_deferred(&mut outbox.sql.client())).await
+    }
 }
 
 /// A connection to the database of an outbox.
@@ -208,6 +236,7 @@ pub(crate) struct PostgresStore {
     backlog: Option<Backlog>,
     /// The logical replication stream, and the interval of additional reads while it is active.
     log: Option<(Log, Duration)>,
+    _maintenance: AbortOnDropHandle<()>,
 }
 
 /// The rows that are left if one read could not return all.
@@ -275,6 +304,7 @@ impl OutboxDatabase for PostgresDatabase {
             read_until: NOTHING.to_owned(),
             backlog: None,
             log: None,
+            _maintenance: maintenance::start(self.clone()),
         };
         let mut from = "0".to_owned();
         while let Some(last) = store.outbox.query(ADOPT, &[&from]).await?.first() {
@@ -305,11 +335,11 @@ impl Store for PostgresStore {
         };
         let first = found.first().ok_or("the database returned no snapshot")?;
         // A recreated table has a different advisory lock, and its rows may have transaction ids that precede `read_until`.
-        if first.try_get::<_, u32>(12)? != self.table {
+        if first.try_get::<_, u32>(14)? != self.table {
             return Err("the table unanimo_outbox was recreated".into());
         }
         // After a switchover only a new connection reaches the primary, whose outbox has the new messages.
-        if first.try_get(13)? {
+        if first.try_get(15)? {
             return Err(READ_ONLY.into());
         }
         let (snapshot, is_released): (String, bool) = (first.try_get(0)?, first.try_get(1)?);
@@ -419,14 +449,14 @@ impl PostgresOutbox {
 
     /// The refused messages above a position.
     pub(crate) async fn refused(&mut self, after: i64, limit: i64) -> Result<Vec<RefusedMessage>, BoxError> {
-        let rows = self.query(REFUSED, &[&after, &limit]).await?;
+        let rows = self.query(&REFUSED, &[&after, &limit]).await?;
         let refused = |row: &SqlRow| {
             let OutboxRow { position, message } = self.message(row)?;
             Ok(RefusedMessage {
                 number: position,
                 message,
-                reason: row.try_get(12)?,
-                since: row.try_get(13)?,
+                reason: row.try_get(14)?,
+                since: row.try_get(15)?,
             })
         };
         rows.iter().map(refused).collect()
@@ -455,8 +485,10 @@ impl PostgresOutbox {
             time: row.try_get(9)?,
             trace_parent: row.try_get(10)?,
             transaction: row.try_get(11)?,
+            offset: None,
+            content_type: row.try_get(12)?,
+            headers: parse_headers(row.try_get(13)?),
             payload: payload.unwrap_or_default().into(),
-            ..Message::default()
         };
         Ok(OutboxRow {
             position: row.try_get(3)?,

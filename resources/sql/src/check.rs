@@ -8,8 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use thiserror::Error;
 
-use crate::database::Connection;
-use crate::schema::{Schema, check_existing};
+use crate::schema::{Catalog, Schema, check_existing};
 use crate::sql::{BoxError, Dialect};
 use crate::wrong_setting::{WrongSetting, join_settings};
 
@@ -74,17 +73,20 @@ impl ServerCheck {
     /// # Errors
     ///
     /// [`UnsafeServer`] or [`TableError`](crate::schema::TableError), or a query has failed.
-    pub async fn run(&self, sql: &mut impl Connection) -> Result<(), BoxError> {
+    pub async fn run(&self, sql: &mut impl Catalog) -> Result<(), BoxError> {
         let mut rows = Vec::new();
         if sql.dialect() == Dialect::Postgres {
-            rows.extend(sql.query(POSTGRES_SETTINGS, &[]).await?);
+            rows.extend(sql.texts(POSTGRES_SETTINGS).await?);
         } else {
-            rows.extend(sql.query(MARIADB_SETTINGS, &[]).await?);
+            rows.extend(sql.texts(MARIADB_SETTINGS).await?);
             if !self.has_safe_tables.load(Ordering::Relaxed) {
-                rows.extend(sql.query(MARIADB_TABLES, &[]).await?);
+                rows.extend(sql.texts(MARIADB_TABLES).await?);
             }
         }
-        refuse(rows.iter().filter_map(|row| row.text(0).zip(row.text(1))))?;
+        refuse(
+            rows.iter()
+                .filter_map(|row| row.first().cloned().zip(row.get(1).cloned())),
+        )?;
         self.has_safe_tables.store(true, Ordering::Relaxed);
         if !self.own_tables.is_empty() && !self.has_own_tables.load(Ordering::Relaxed) {
             // Boxed, because every caller's future would contain this large one.

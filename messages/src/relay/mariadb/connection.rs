@@ -4,12 +4,14 @@ use std::time::{Duration, SystemTime};
 
 use mysql_async::Conn;
 use mysql_async::prelude::{FromRow, Queryable as _};
+use unanimo_sql::check::ServerCheck;
 use unanimo_sql::schema::{OUTBOX, prepare};
 use unanimo_sql::{BoxError, check_usable, with_timeout};
 
 use crate::message::Message;
 use crate::relay::queues::{OutboxRow, Refusal};
 use crate::relay::refused_messages::RefusedMessage;
+use crate::relay::stored_headers::{HEADER_COLUMNS, parse_headers};
 
 /// Timeout of a statement.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -38,6 +40,17 @@ impl MariaDbOutbox {
         with_timeout(TIMEOUT, prepare(&mut self.connection, &[&OUTBOX], &[])).await
     }
 
+    /// Returns the SQL of those that are still missing.
+    pub(super) async fn apply_deferred_migrations(&mut self) -> Result<Option<String>, BoxError> {
+        with_timeout(TIMEOUT, OUTBOX.apply_deferred(&mut self.connection)).await
+    }
+
+    /// Refuses a server that could lose the commit of a message that the relay has sent.
+    pub(super) async fn check_durability(&mut self) -> Result<(), BoxError> {
+        check_usable(&self.connection)?;
+        with_timeout(TIMEOUT, ServerCheck::default().run(&mut self.connection)).await
+    }
+
     /// Stores these refusals, which stops their keys.
     pub(super) async fn stop(&mut self, refusals: &[Refusal]) -> Result<(), BoxError> {
         for refusal in refusals {
@@ -53,7 +66,7 @@ impl MariaDbOutbox {
         }
         let find = format!(
             "select position, id, aggregatetype, aggregateid, type, payload, cast(unix_timestamp(time) * 1000000 as unsigned), \
-             trace_parent, transaction from unanimo_outbox where position in ({}) order by position",
+             trace_parent, transaction, content_type, headers from unanimo_outbox {HEADER_COLUMNS} where position in ({}) order by position",
             list(positions)
         );
         type Columns = (
@@ -66,10 +79,24 @@ impl MariaDbOutbox {
             u64,
             Option<String>,
             Option<String>,
+            Option<String>,
+            Option<String>,
         );
         let found: Vec<Columns> = self.rows(&find).await?;
         let message = |columns: Columns| {
-            let (position, id, topic, key, kind, payload, microseconds, trace_parent, transaction) = columns;
+            let (
+                position,
+                id,
+                topic,
+                key,
+                kind,
+                payload,
+                microseconds,
+                trace_parent,
+                transaction,
+                content_type,
+                headers,
+            ) = columns;
             let message = Message {
                 id,
                 source: self.source.clone(),
@@ -79,8 +106,10 @@ impl MariaDbOutbox {
                 time: SystemTime::UNIX_EPOCH + Duration::from_micros(microseconds),
                 trace_parent,
                 transaction,
+                offset: None,
+                content_type,
+                headers: parse_headers(headers),
                 payload: payload.unwrap_or_default().into(),
-                ..Message::default()
             };
             OutboxRow { position, message }
         };

@@ -1,7 +1,6 @@
 //! Checks the settings of a MariaDB server for a relay. A refusal names the remedy.
 
 use unanimo_sql::BoxError;
-use unanimo_sql::check::{MARIADB_SETTINGS, MARIADB_TABLES, refuse};
 
 use super::connection::MariaDbOutbox;
 
@@ -41,8 +40,5 @@ pub(super) async fn check_server(outbox: &mut MariaDbOutbox) -> Result<(), BoxEr
     if let Some((_, problem)) = problems.into_iter().find(|(exists, _)| *exists) {
         return Err(problem.into());
     }
-    let mut unsafe_rows: Vec<(String, String)> = outbox.rows(MARIADB_SETTINGS).await?;
-    unsafe_rows.extend(outbox.rows::<(String, String)>(MARIADB_TABLES).await?);
-    refuse(unsafe_rows)?;
-    Ok(())
+    outbox.check_durability().await
 }

@@ -89,7 +89,8 @@ async fn a_message_is_sent_whose_row_is_inserted_after_later_positions_were_read
     let save = "select position, id, aggregatetype, aggregateid, type, payload into @position, @id, @topic, @key, @kind, @payload \
                 from unanimo_outbox; rollback";
     stalled.run(save).await;
-    let lock = "begin; select 1 from unanimo_outbox_turns where slot = crc32('orders a') & 4095 for update";
+    let lock =
+        "begin; select 1 from unanimo_outbox_turns where slot = crc32('orders a') & 4095 lock in share mode";
     stalled.run(lock).await;
     // The relay probes the slots once a second, so it does so several times while these messages are sent.
     let (begun, mut sent) = (Instant::now(), 0);

@@ -4,6 +4,8 @@ mod branches;
 mod broker;
 mod copies;
 mod drivers;
+mod headers;
+mod locks;
 mod mariadb;
 mod order;
 mod postgres_connection;

@@ -7,7 +7,7 @@ use local_processes::PostgresServer;
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable as _;
 use tokio_postgres::{Client, NoTls, SimpleQueryMessage};
-use unanimo_messages::{Dialect, Event, Outbox, Refusals, Relay, RelayOptions, SendError};
+use unanimo_messages::{Dialect, Event, EventWithHeaders, Outbox, Refusals, Relay, RelayOptions, SendError};
 
 use super::broker::RefusingBroker;
 use crate::log;
@@ -150,6 +150,19 @@ impl Connection {
         }
     }
 
+    /// Sends one message in a transaction, and prepares that. Returns the statement that commits it.
+    pub(crate) async fn prepare(&mut self, name: &str, text: &str) -> String {
+        let [begin, prepare, commit] = match self {
+            Self::Postgres(_) => ["begin", "prepare transaction ?", "commit prepared ?"],
+            Self::MariaDb(_) => ["xa start ?", "xa end ?; xa prepare ?", "xa commit ?"],
+        }
+        .map(|statement| statement.replace('?', &format!("'{name}'")));
+        self.run(&begin).await;
+        self.send(text).await.unwrap();
+        self.run(&prepare).await;
+        commit
+    }
+
     pub(crate) async fn number(&mut self, query: &str) -> i64 {
         match self {
             Self::Postgres(client) => {
@@ -169,7 +182,11 @@ impl Connection {
         self.send_event(&Outbox::new(topic), event(payload)).await
     }
 
-    pub(crate) async fn send_event(&mut self, outbox: &Outbox, event: Event<'_>) -> Result<(), SendError> {
+    pub(crate) async fn send_event<'a>(
+        &mut self,
+        outbox: &Outbox,
+        event: impl Into<EventWithHeaders<'a>>,
+    ) -> Result<(), SendError> {
         match self {
             Self::Postgres(client) => outbox.send(client, event).await,
             Self::MariaDb(connection) => outbox.send(connection, event).await,

@@ -121,6 +121,7 @@ async fn find_faults(sql: &mut impl Catalog, groups: &[&'static Schema]) -> Resu
             let fault = match (step.kind, table) {
                 (_, None) => Some(Fault::Missing),
                 (StepKind::Create(demands), Some(table)) => judge(sql, step, demands, table).await?,
+                (StepKind::Deferrable { .. }, Some(_)) => None,
                 (StepKind::Change { .. }, Some(_)) => match runner::is_applied(sql, step).await {
                     Ok(is_applied) => (!is_applied).then_some(Fault::Missing),
                     // The table's own finding has the grant.
@@ -242,7 +243,7 @@ fn remedy(dialect: Dialect, findings: &[Finding], default_schema: &str, grantee:
                 (Fault::Missing, StepKind::Create(_), _) => {
                     statements.extend(step.script.iter().cloned().chain([grant]));
                 }
-                (Fault::Missing, StepKind::Change { .. }, _) => {
+                (Fault::Missing, StepKind::Change { .. } | StepKind::Deferrable { .. }, _) => {
                     statements.extend(step.script.iter().cloned())
                 }
                 (Fault::Privileges, ..) => statements.push(grant),

@@ -9,6 +9,9 @@
 //! DDL is not transactional. The version table tells a process what the catalog cannot: whether it may use tables that a later release
 //! has migrated.
 //!
+//! A change to a table that branches write cannot get its lock while one of them is in doubt, and only the starting process may be able to
+//! end that branch. Such a step may be *deferred*: a start tries it once and goes on without it, and [`Schema::apply_deferred`] retries.
+//!
 //! [`check`] refuses tables that would silently lose or repeat work. [`prepare`] combines both, for those who create their tables at their
 //! start. If an administrator has to act, the error has all the SQL.
 
@@ -75,8 +78,8 @@ pub static BINDINGS: Schema = Schema::new(
 /// The outbox.
 pub static OUTBOX: Schema = Schema::new(
     "outbox",
-    files!("postgres" / "outbox": "001_tables"),
-    files!("mariadb" / "outbox": "001_tables"),
+    files!("postgres" / "outbox": "001_tables", "002_keys", "003_headers"),
+    files!("mariadb" / "outbox": "001_tables", "002_keys", "003_headers"),
 );
 
 /// The inboxes, offsets and dead letters of consumers.
@@ -169,5 +172,14 @@ impl Schema {
                 TableError::Query(error) => error,
                 refusal => refusal.into(),
             })
+    }
+
+    /// Tries once more the steps that [`create`](Self::create) may have deferred. Returns the SQL of those that are still missing.
+    ///
+    /// # Errors
+    ///
+    /// The catalog cannot be read.
+    pub async fn apply_deferred(&'static self, sql: &mut impl Sql) -> Result<Option<String>, BoxError> {
+        runner::run_deferred(sql, self.plan(sql.dialect())).await
     }
 }

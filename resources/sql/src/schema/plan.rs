@@ -43,6 +43,8 @@ pub(super) enum StepKind {
     Create(Demands),
     /// Changes a table, unless this SQL condition holds.
     Change { unless: &'static str },
+    /// A change that the library works without, so that no start waits for it or fails on it.
+    Deferrable { unless: &'static str },
 }
 
 /// What the check demands of a table.
@@ -89,7 +91,7 @@ impl Step {
             statements,
         } = source;
         let condition = match (kind, dialect) {
-            (StepKind::Change { unless }, _) => unless.to_owned(),
+            (StepKind::Change { unless } | StepKind::Deferrable { unless }, _) => unless.to_owned(),
             (StepKind::Create(_), Dialect::Postgres) => format!("to_regclass('{table}') is not null"),
             (StepKind::Create(_), Dialect::MariaDb) => format!(
                 "exists (select 1 from information_schema.tables where table_schema = database() and table_name = '{table}')"
@@ -115,10 +117,17 @@ impl Step {
                      set local lock_timeout = '{LOCK_TIMEOUT}'; lock table {table}; if not ({condition}) then\n{body};\nend if; \
                      perform set_config('lock_timeout', timeout, true); exception when lock_not_available then null; end $migration$"
                 );
-                let mut script = vec![format!("set lock_timeout = '{LOCK_TIMEOUT}'")];
-                script.extend(statements);
-                script.push("reset lock_timeout".to_owned());
-                (script, vec![apply])
+                (with_lock_timeout(statements), vec![apply])
+            }
+            // Has no `lock table`, so that a role which may not change the table makes nobody wait. An error would abort the caller's
+            // transaction.
+            (StepKind::Deferrable { .. }, Dialect::Postgres) => {
+                let apply = format!(
+                    "do $migration$ declare timeout text := current_setting('lock_timeout'); begin \
+                     set local lock_timeout = '{LOCK_TIMEOUT}';\n{body};\n\
+                     perform set_config('lock_timeout', timeout, true); exception when others then null; end $migration$"
+                );
+                (with_lock_timeout(statements), vec![apply])
             }
         };
         Self {
@@ -130,6 +139,13 @@ impl Step {
             try_delete: format!("explain delete from {table} where false limit 1"),
         }
     }
+}
+
+/// The statements of a change on PostgreSQL, for an administrator.
+fn with_lock_timeout(mut statements: Vec<String>) -> Vec<String> {
+    statements.insert(0, format!("set lock_timeout = '{LOCK_TIMEOUT}'"));
+    statements.push("reset lock_timeout".to_owned());
+    statements
 }
 
 /// A step as its file has it.
@@ -144,6 +160,7 @@ pub(super) struct Source {
 pub(super) fn parse(file: &'static str) -> Vec<Source> {
     let mut steps: Vec<Source> = Vec::new();
     let (mut demands, mut changed_table, mut statement) = (Demands::default(), "", Vec::new());
+    let mut is_deferrable = false;
     for line in file.lines().filter(|line| !line.is_empty()) {
         let mut begin = |table, kind| {
             steps.push(Source {
@@ -156,10 +173,15 @@ pub(super) fn parse(file: &'static str) -> Vec<Source> {
             demands.privileges = listed;
         } else if line == "-- may be partitioned" {
             demands.may_be_partitioned = true;
+        } else if line == "-- may be deferred" {
+            is_deferrable = true;
         } else if let Some(table) = line.strip_prefix("-- changes: ") {
             changed_table = table;
         } else if let Some(unless) = line.strip_prefix("-- unless: ") {
-            begin(changed_table, StepKind::Change { unless });
+            match take(&mut is_deferrable) {
+                true => begin(changed_table, StepKind::Deferrable { unless }),
+                false => begin(changed_table, StepKind::Change { unless }),
+            }
         } else if let Some((table, _)) = line
             .strip_prefix(CREATE_TABLE)
             .and_then(|rest| rest.split_once(' '))

@@ -34,6 +34,17 @@ pub(super) async fn run(sql: &mut impl Sql, plan: &'static Plan) -> Result<(), T
     Ok(left?)
 }
 
+pub(super) async fn run_deferred(
+    sql: &mut impl Sql,
+    plan: &'static Plan,
+) -> Result<Option<String>, BoxError> {
+    enter(sql).await?;
+    let missing = try_deferrable(sql, plan).await;
+    let left = leave(sql).await;
+    let missing = missing?;
+    left.map(|()| missing)
+}
+
 /// Prepares the session for probes and DDL, until [`leave`].
 pub(super) async fn enter(sql: &mut impl Sql) -> Result<(), BoxError> {
     if sql.dialect() == Dialect::MariaDb {
@@ -59,9 +70,36 @@ pub(super) async fn is_applied(sql: &mut impl Sql, step: &'static Step) -> Resul
 async fn migrate(sql: &mut impl Sql, plan: &'static Plan) -> Result<(), TableError> {
     plan.versions.check(sql).await?;
     for step in &plan.steps {
-        apply(sql, step).await?;
+        if !is_deferrable(step) {
+            apply(sql, step).await?;
+        }
     }
-    Ok(plan.versions.record(sql).await?)
+    if try_deferrable(sql, plan).await?.is_none() {
+        plan.versions.record(sql).await?;
+    }
+    Ok(())
+}
+
+fn is_deferrable(step: &Step) -> bool {
+    matches!(step.kind, StepKind::Deferrable { .. })
+}
+
+/// Tries each missing step that may be deferred once. Returns the SQL of those that are still missing.
+async fn try_deferrable(sql: &mut impl Sql, plan: &'static Plan) -> Result<Option<String>, BoxError> {
+    let mut missing = Vec::new();
+    for step in &plan.steps {
+        if !is_deferrable(step) || is_applied(sql, step).await? {
+            continue;
+        }
+        // If the connection is lost, the next statement fails.
+        if let Err(error) = execute_alone(sql, &step.apply).await {
+            tracing::debug!(table = step.table, %error, "migration deferred");
+        }
+        if !is_applied(sql, step).await? {
+            missing.extend_from_slice(&step.script);
+        }
+    }
+    Ok((!missing.is_empty()).then(|| missing.join(";\n") + ";"))
 }
 
 /// Skips a step that the database has, because even `create table if not exists` needs the privilege to create tables.

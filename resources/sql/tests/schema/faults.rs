@@ -103,13 +103,13 @@ async fn a_partitioned_table_is_refused(dialect: Dialect) {
     assert_eq!(world.tables().await, ["unanimo_outbox"]);
 }
 
-/// The relay of the previous release needs no more than these.
 #[tokio::test]
 async fn the_outbox_on_mariadb_needs_only_the_privileges_of_its_statements() {
     let mut world = World::new(Dialect::MariaDb, "relay").await;
-    world.create_released_tables().await;
+    OUTBOX.create(&mut world.admin).await.unwrap();
     let grants = "grant select, delete on unanimo_outbox to relay; grant select, insert, update on unanimo_outbox_turns to relay; \
-                  grant select, insert, update, delete on unanimo_outbox_refused to relay";
+                  grant select, insert, update, delete on unanimo_outbox_refused to relay; \
+                  grant select, insert, update, delete on unanimo_outbox_keys to relay";
     world.admin.run(grants).await;
     prepare(&mut world.connect_as_user().await, &[&OUTBOX], &[])
         .await

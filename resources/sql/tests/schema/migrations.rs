@@ -22,11 +22,19 @@ on_both_databases![
 
 const BINDING: &str = "insert into unanimo_bindings values ('shop/orders', 7, 3)";
 
-/// The one change to the released tables.
-const HEADERS: &str = "alter table unanimo_dead_letters add column headers text";
+/// Makes the changes that the released tables need. The outbox works without its columns for headers.
+async fn upgrade_by_hand(world: &mut World, dialect: Dialect) {
+    world
+        .admin
+        .run("alter table unanimo_dead_letters add column headers text")
+        .await;
+    let mut statements = OUTBOX.statements(dialect);
+    let keys = statements.find(|one| one.contains("unanimo_outbox_keys"));
+    world.admin.run(keys.unwrap()).await;
+}
 
 fn all_versions(dialect: Dialect) -> Vec<&'static str> {
-    let all = "bindings 1,branches 1,consumer 1,consumer 2,holds 1,http 1,journal 1,journal 2,outbox 1,reservations 1,sagas 1";
+    let all = "bindings 1,branches 1,consumer 1,consumer 2,holds 1,http 1,journal 1,journal 2,outbox 1,outbox 2,outbox 3,reservations 1,sagas 1";
     let applies = |one: &&str| dialect == Dialect::Postgres || !["journal 2", "reservations 1"].contains(one);
     all.split(',').filter(applies).collect()
 }
@@ -71,7 +79,7 @@ async fn the_printed_sql_creates_the_same_tables_and_may_run_again(dialect: Dial
 async fn a_role_that_may_not_create_tables_starts_on_the_released_ones(dialect: Dialect) {
     let mut world = World::new(dialect, "no_ddl").await;
     world.create_released_tables().await;
-    world.admin.run(HEADERS).await;
+    upgrade_by_hand(&mut world, dialect).await;
     world.grant_tables().await;
     let before = world.layout().await;
     let mut user = world.connect_as_user().await;
@@ -146,8 +154,16 @@ async fn adoption_does_not_wait_for_a_branch_in_doubt(dialect: Dialect) {
     branch.run(&promise).await;
     let started = timeout(TIMEOUT, prepare(&mut world.admin, &all_groups(), &[])).await;
     started.unwrap().unwrap();
-    assert_eq!(world.versions().await, all_versions(dialect));
+    let mut applied = all_versions(dialect);
+    applied.retain(|version| !version.starts_with("outbox"));
+    assert_eq!(world.versions().await, applied);
+    let deferred = OUTBOX.apply_deferred(&mut world.admin).await.unwrap();
+    assert!(deferred.unwrap().contains("alter table unanimo_outbox"));
+
     branch.run(abort).await;
+    // The server's own background work may lock the table, too.
+    let retry = async { while OUTBOX.apply_deferred(&mut world.admin).await.unwrap().is_some() {} };
+    timeout(TIMEOUT, retry).await.unwrap();
 }
 
 #[tokio::test]
@@ -224,7 +240,7 @@ async fn the_callers_settings_are_kept(dialect: Dialect) {
     let before = world.admin.lines(read).await;
     prepare(&mut world.admin, &[&OUTBOX], &[]).await.unwrap();
     assert_eq!(world.admin.lines(read).await, before);
-    assert_eq!(world.versions().await, ["outbox 1"]);
+    assert_eq!(world.versions().await, ["outbox 1", "outbox 2", "outbox 3"]);
 }
 
 #[tokio::test]
@@ -252,7 +268,8 @@ async fn the_versions_are_those_of_the_schema_that_has_the_tables() {
 async fn adoption_adds_no_table_to_a_publication() {
     let mut world = World::new(Dialect::Postgres, "published").await;
     world.create_released_tables().await;
-    world.admin.run(HEADERS).await;
+    upgrade_by_hand(&mut world, Dialect::Postgres).await;
+    OUTBOX.apply_deferred(&mut world.admin).await.unwrap();
     world
         .admin
         .run("create publication everything for all tables")

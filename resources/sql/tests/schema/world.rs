@@ -158,7 +158,7 @@ impl World {
     }
 
     pub(crate) async fn versions(&mut self) -> Vec<String> {
-        let query = "select distinct concat(table_group, ' ', version) from unanimo_migrations";
+        let query = "select distinct concat(table_group, ' ', version) from unanimo_migrations limit 100";
         self.admin.lines(query).await
     }
 }
