@@ -8,7 +8,7 @@
 //!
 //! A [`Server`] is a private database server, [`PostgresServer`] or [`MariaDbServer`] (also for MySQL), or a private broker:
 //! [`KafkaBroker`], [`NatsServer`], [`RabbitMqServer`], [`RedisServer`] or [`SqsServer`]. A [`PrometheusServer`] scrapes the metrics of the
-//! processes.
+//! processes, and a [`DebeziumServer`] streams a database's changes to Kafka.
 //!
 //! Left out: status queries and fault injection.
 
@@ -36,6 +36,7 @@ pub use own_program::{exit_with_parent, open_log, run_example};
 pub use ports::{NoFreePorts, PortBlock};
 pub use process_tree::children_of;
 pub use processes::Processes;
+pub use servers::debezium::DebeziumServer;
 pub use servers::kafka::KafkaServer;
 pub use servers::kafka_broker::{KafkaBroker, KafkaListener};
 pub use servers::mariadb::{Flavor, MariaDbServer};

@@ -20,6 +20,9 @@ use crate::subscriber::Unreadable;
 
 const STRUCTURED: &str = "application/cloudevents";
 
+/// The header in which Debezium sends the outbox's column `headers`, a JSON object, because its router cannot split a column.
+const PACKED_HEADERS: &str = "unanimo-headers";
+
 /// Names and values, of headers or of attributes.
 type Fields = BTreeMap<String, String>;
 
@@ -64,6 +67,7 @@ impl RawMessage {
     }
 
     fn read(&self, mut headers: Fields) -> Result<Message, String> {
+        unpack_headers(&mut headers)?;
         let mut payload = self.payload.clone();
         let is_structured = headers
             .get(CONTENT_TYPE)
@@ -125,6 +129,19 @@ fn normalize(name: &str, prefix: &str) -> String {
         Some(attribute) => format!("{EXTENSION}{attribute}"),
         None => name,
     }
+}
+
+/// Replaces [`PACKED_HEADERS`] by the headers that it contains. A header that is there already counts.
+fn unpack_headers(headers: &mut Fields) -> Result<(), String> {
+    let Some(packed) = headers.remove(PACKED_HEADERS).filter(|packed| !packed.is_empty()) else {
+        return Ok(());
+    };
+    let unpacked: Fields = serde_json::from_str(&packed)
+        .map_err(|_| format!("the header {PACKED_HEADERS} is no JSON object of strings"))?;
+    for (name, value) in unpacked {
+        headers.entry(name.to_ascii_lowercase()).or_insert(value);
+    }
+    Ok(())
 }
 
 /// A content type without its parameters.
