@@ -991,7 +991,8 @@ fn a_client_needs_a_valid_address() {
 
 #[tokio::test]
 async fn plain_text_beyond_loopback_has_to_be_allowed() {
-    let (_coordinator, address) = ScriptedCoordinator::start([Answer::Decide(Decision::Commit)]).await;
+    let commits = std::iter::repeat_with(|| Answer::Decide(Decision::Commit)).take(MANY);
+    let (_coordinator, address) = ScriptedCoordinator::start(commits).await;
     // `127.1` reaches the test's own server, but the check reads only the text and treats it as another machine.
     let remote = address.replace("127.0.0.1", "127.1");
     let refused = Client::connect("test".parse().unwrap(), [&address, &remote]);

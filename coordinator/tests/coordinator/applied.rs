@@ -108,13 +108,8 @@ async fn interactive_commits_late_aborts_and_queries_wait_too() {
         transaction,
     };
     until_named(only(&away), async || {
-        match client
-            .get_outcome(query.clone())
-            .await
-            .unwrap()
-            .into_inner()
-            .known
-        {
+        let reply = until_known(async || client.get_outcome(query.clone()).await).await;
+        match reply.unwrap().into_inner().known {
             Some(v1::get_outcome_reply::Known::Outcome(outcome)) => Some(outcome),
             other => panic!("{other:?}"),
         }

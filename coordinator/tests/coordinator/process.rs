@@ -217,7 +217,7 @@ async fn nodes_and_commands_refuse_plain_text_beyond_loopback() {
         .await;
     }
     // The node itself calls no other machine either.
-    let refused = crate::binary::unanimo(&[
+    let add_node = [
         "add-node",
         "--id",
         "2",
@@ -225,8 +225,13 @@ async fn nodes_and_commands_refuse_plain_text_beyond_loopback() {
         &remote,
         "--node",
         &node.address,
-    ]);
-    assert!(format!("{refused:?}").contains(REFUSAL), "{refused:?}");
+    ];
+    eventually("the node's refusal", async || {
+        let refused = crate::binary::unanimo(&add_node);
+        assert!(!refused.status.success(), "{refused:?}");
+        format!("{refused:?}").contains(REFUSAL).then_some(())
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

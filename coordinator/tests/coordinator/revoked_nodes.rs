@@ -4,7 +4,7 @@ use unanimo_client::{Client, Credentials};
 use unanimo_core::error_chain;
 use unanimo_proto::certificate::Certificate;
 use unanimo_proto::revocations::learn;
-use unanimo_proto::transport::{Connector as _, PlainText, TlsConnector};
+use unanimo_proto::transport::{Connector as _, PlainText, TlsConnector, certificate_refused};
 use unanimo_proto::v1::{self, admin_client::AdminClient, coordinator_client::CoordinatorClient};
 
 use crate::authority::Authority;
@@ -56,6 +56,16 @@ async fn clients_and_commands_refuse_a_revoked_node() {
     .await;
     cluster.stop_node(0).await;
     revoke(&cluster, false).await;
+    // A node's handshakes follow its table with a delay, during which the leader would still replicate to the first node.
+    let revoked = TlsConnector::new(Credentials::open(certificates).unwrap(), PlainText::Refused);
+    for address in &nodes[1..] {
+        eventually("a refused handshake", async || {
+            let mut node = CoordinatorClient::new(revoked.channel(address).unwrap());
+            let error = node.get_revocations(v1::GetRevocationsRequest {}).await.err()?;
+            certificate_refused(&error).then_some(())
+        })
+        .await;
+    }
     cluster.start_node(0);
     let own = eventually("the first node", async || list(&operator, &nodes[0]).await.ok()).await;
     assert!(own.is_empty(), "{own:?}");

@@ -13,7 +13,8 @@ use unanimo_proto::{Outcome, definite, never_sent};
 
 use crate::authority::{Authority, Validity};
 use crate::cluster::{
-    TestCluster, TestParticipant, eventually, new_transaction, registration, submit_request, until_known,
+    Attempts, TestCluster, TestParticipant, eventually, new_transaction, registration, submit_request,
+    until_known,
 };
 use crate::roles::check_permission_matrix;
 
@@ -151,6 +152,14 @@ async fn every_node_enforces_roles_and_a_rolling_restart_disables_plain_text() {
         let mut client = CoordinatorClient::new(limited[index].clone());
         assert_forbidden(client.submit(forged).await, "the right to use bank-south");
     }
+    for similar in ["bank", "bank-south-2"] {
+        let client = authority.connector(&format!("client/billing/may-use/{similar}"));
+        let client = connections(&cluster, &client).await;
+        assert_forbidden(
+            submit(&client[0], &[(south, "debit")]).await,
+            "the right to use bank-south",
+        );
+    }
     check_permission_matrix(&cluster, &authority, [north, south]).await;
     assert_eq!(south.received(), []);
 
@@ -246,7 +255,8 @@ async fn a_key_takes_effect_once_although_the_roles_of_the_nodes_differ() {
     let operator = authority.connector("operator/alice");
     let admins = connections(&cluster, &operator).await;
     let operator = ClusterOperator::new(Arc::new(operator), vec![cluster.address(0)]);
-    assert!(!operator.status().await.unwrap().text().contains("[[roles]]"));
+    let status = eventually("a status", async || operator.status().await.ok()).await;
+    assert!(!status.text().contains("[[roles]]"));
     // Each node has its own name for the two certificates of billing.
     for index in 0..3 {
         let billing = format!("billing-{index}");
@@ -276,13 +286,29 @@ async fn a_key_takes_effect_once_although_the_roles_of_the_nodes_differ() {
     let (east, west, shop) = (client("east").await, client("west").await, client("shop").await);
 
     // Under one leader both certificates have one name, at whichever node they arrive.
-    let leader = cluster.leader().await;
-    let follower = (leader + 1) % 3;
-    let paid = submit_with_key(&east[follower], "invoice", &bank).await;
-    for node in east.iter().chain(&west) {
-        assert_eq!(submit_with_key(node, "invoice", &bank).await, paid);
-    }
-    assert_ne!(submit_with_key(&shop[follower], "invoice", &bank).await, paid);
+    let leadership = async || {
+        let leader = cluster.leader().await;
+        (leader, cluster.status(leader).await.epoch)
+    };
+    let mut attempts = Attempts::start();
+    let (follower, key, paid) = loop {
+        let (before, key) = (leadership().await, format!("invoice {}", new_transaction()));
+        let follower = (before.0 + 1) % 3;
+        let paid = submit_with_key(&east[follower], &key, &bank).await;
+        for node in &east {
+            assert_eq!(submit_with_key(node, &key, &bank).await, paid);
+        }
+        let mut of_west = Vec::new();
+        for node in &west {
+            of_west.push(submit_with_key(node, &key, &bank).await);
+        }
+        if leadership().await == before {
+            assert_eq!(of_west, [paid.as_str(); 3]);
+            break (follower, key, paid);
+        }
+        attempts.repeat("the leader has changed");
+    };
+    assert_ne!(submit_with_key(&shop[follower], &key, &bank).await, paid);
 
     // The next leader has another name for the client, whose certificate has been renewed meanwhile.
     eventually("another leader", async || {
@@ -300,7 +326,7 @@ async fn a_key_takes_effect_once_although_the_roles_of_the_nodes_differ() {
     })
     .await;
     for node in &client("east").await {
-        assert_eq!(submit_with_key(node, "invoice", &bank).await, paid);
+        assert_eq!(submit_with_key(node, &key, &bank).await, paid);
     }
     eventually("a status that names the difference", async || {
         let status = operator.status().await.ok()?;
