@@ -217,20 +217,32 @@ async fn expired_holds_are_released_by_the_sweep() {
 #[tokio::test]
 async fn a_stuck_hold_does_not_block_other_releases() {
     let world = World::with_one_lamp("hanging_holds").await;
+    // An earlier run makes the holds, because a stall would exceed the short timeout.
+    let earlier = world.reserving().await.holds().await.unwrap();
+    let hangs = plan([&[], &[], &[HANG]]);
+    let hanging = (1..=5).map(|number| (format!("hangs-{number}"), hangs.clone()));
+    for (hold, operation) in hanging.chain([("expired".to_owned(), take("lamp"))]) {
+        let held = earlier.hold(&id(&hold), operation, HOUR).await;
+        assert_eq!(held.unwrap(), Vote::Yes);
+    }
     let mut options = world.options();
     // This is also the timeout of a sweep for expired holds.
     options.operation_timeout = Duration::from_secs(1);
     options.sweep_pause = Duration::from_millis(10);
+    drop(earlier);
     let holds = world.reserving_with(options).await.holds().await.unwrap();
-    let hangs = plan([&[], &[], &[HANG]]);
-    let hanging = (1..=5).map(|number| (format!("hangs-{number}"), hangs.clone()));
-    for (hold, operation) in hanging.chain([("expired".to_owned(), take("lamp"))]) {
-        let held = holds.hold(&id(&hold), operation, Duration::ZERO).await;
-        assert_eq!(held.unwrap(), Vote::Yes);
-    }
+    world
+        .run("update unanimo_holds set expires = expires - interval '2' hour")
+        .await;
     let deadline = Instant::now() + TIMEOUT;
-    while holds.hold(&id("next"), take("lamp"), HOUR).await.unwrap() != Vote::Yes {
-        assert!(Instant::now() < deadline, "the expired lamp is still held");
+    loop {
+        match holds.hold(&id("next"), take("lamp"), HOUR).await {
+            Ok(Vote::Yes) => break,
+            other => assert!(
+                Instant::now() < deadline,
+                "the expired lamp is still held: {other:?}"
+            ),
+        }
     }
 }
 

@@ -32,7 +32,7 @@ fn participants(world: &World) -> Vec<(u64, Options)> {
         let mut participant = world.participant();
         participant.cluster = format!("{}-{cluster}", world.name).parse().unwrap();
         participant.name = name.parse().unwrap();
-        let mut options = Options::new(&world.url, &participant);
+        let mut options = Options::new(world.options().url, &participant);
         (options.operation_timeout, options.lock_timeout) = (TIMEOUT, TIMEOUT);
         (options.connections, options.finishing_connections) = (2, 1);
         options

@@ -40,7 +40,7 @@ async fn every_connection_presents_the_current_client_certificate() {
     };
     let mut options = world.options();
     let url = options.url.replace("root@127.0.0.1", "client@localhost");
-    options.url = format!("{url}?ssl_cert={}&ssl_key={}", file("own.crt"), file("own.key"));
+    options.url = format!("{url}&ssl_cert={}&ssl_key={}", file("own.crt"), file("own.key"));
     options.issuers = Some(file("root.crt").into());
     let new_connector = || Connector::new(&options.url, options.issuers.as_deref(), None);
     let error = error_chain(&new_connector().err().unwrap());

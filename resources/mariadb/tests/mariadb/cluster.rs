@@ -11,7 +11,7 @@ use unanimo_mariadb::{BoxError, MariaDb, MariaDbOptions, Reservation, Sql, Vote}
 use unanimo_participant::{ParticipantOptions, Preparation, ResourceManager as _};
 
 pub(crate) use crate::suite::cluster::Shop;
-use crate::support::{TIMEOUT, World, connect_with_retry, connect_xa, numbers};
+use crate::support::{TIMEOUT, World, connect_with_retry, connect_xa, numbers, with_patient_logins};
 
 #[derive(Deserialize, Serialize)]
 struct Order {
@@ -51,7 +51,7 @@ impl Reservation for Stock {
 
 /// Options with long timeouts, so that locked rows and slow disks do not cause a No.
 pub(crate) fn database_options(url: &str, participant: &ParticipantOptions) -> MariaDbOptions {
-    let mut options = MariaDbOptions::new(url, participant);
+    let mut options = MariaDbOptions::new(with_patient_logins(url), participant);
     (options.lock_timeout, options.operation_timeout) = (TIMEOUT, TIMEOUT);
     options
 }

@@ -108,7 +108,7 @@ async fn a_refused_kill_leaves_the_connection_for_decisions_open() {
         let _blocker = user.abandon_blocked_prepare(&manager, 3).await;
         user.set_limit(limit).await;
         // Uses up the limit, in case the server has restarted the hour's count, or does not count connections that were reset.
-        let _counted = Conn::from_url(&user.options.url).await;
+        let _counted = Conn::from_url(user.world.url.replace("root@", &format!("{name}@"))).await;
         manager.abort(transaction(3), None).await.unwrap_err();
         timeout(TIMEOUT, commit(&manager, 2, redo)).await.unwrap();
     }

@@ -5,7 +5,7 @@ pub(crate) use unanimo_mariadb::MariaDbOptions as Options;
 use unanimo_mariadb::{MariaDb, Reservations, Xa};
 use unanimo_participant::{Bytes, ParticipantOptions};
 
-use crate::support::{Script, Scripts, TIMEOUT, World, connect_with_retry};
+use crate::support::{Script, Scripts, TIMEOUT, World, connect_with_retry, with_patient_logins};
 pub(crate) use crate::support::{is_check_violation, numbers};
 
 pub(crate) type Holds = unanimo_mariadb::Holds<Scripts>;
@@ -26,7 +26,7 @@ pub(crate) fn plan([reserve, confirm, cancel]: [&[&str]; 3]) -> Bytes {
 
 /// The resource manager of a service with reservations. Its timeouts equal the cluster's voting timeout.
 pub(crate) async fn connect_reserving(url: &str, participant: &ParticipantOptions) -> Reservations<Scripts> {
-    let mut options = Options::new(url, participant);
+    let mut options = Options::new(with_patient_logins(url), participant);
     (options.operation_timeout, options.lock_timeout) = (10 * TIMEOUT, 10 * TIMEOUT);
     connect_with_retry(|| MariaDb::connect_with(options.clone()))
         .await

@@ -11,7 +11,7 @@ use unanimo_participant::{Bytes, ParticipantOptions};
 
 pub(crate) use crate::suite::cluster::Process;
 use crate::suite::cluster::{Shop, submit_bytes};
-use crate::support::{Script, Scripts, TIMEOUT, World, connect_with_retry, take_lamp};
+use crate::support::{Script, Scripts, TIMEOUT, World, connect_with_retry, take_lamp, with_patient_logins};
 
 impl Process {
     /// Starts a process. Returns when it is registered.
@@ -23,7 +23,7 @@ impl Process {
 
     /// Starts a process without waiting for the cluster.
     pub(crate) async fn start_unregistered(url: &str, options: ParticipantOptions) -> Self {
-        let mut database = MariaDbOptions::new(url, &options);
+        let mut database = MariaDbOptions::new(with_patient_logins(url), &options);
         // Both timeouts equal the cluster's voting timeout.
         (database.operation_timeout, database.lock_timeout) = (10 * TIMEOUT, 10 * TIMEOUT);
         Self::spawn(options, async move {

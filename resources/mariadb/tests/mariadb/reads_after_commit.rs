@@ -118,10 +118,11 @@ async fn with_several_processes_without_folders() {
     read_from(&world, &shop, &["reads_shared"]).await;
 }
 
+/// Replies with the error, if there is one.
 async fn insert_in_transaction(
     manager: Xa,
     request: Request<String>,
-) -> Result<Response<String>, Infallible> {
+) -> Result<Response<Option<String>>, Infallible> {
     let (parts, number) = request.into_parts();
     let mut request = tonic::Request::new(());
     *request.extensions_mut() = parts.extensions;
@@ -130,8 +131,7 @@ async fn insert_in_transaction(
     let inserted = manager.join(&enlistment, async move |mut sql: Sql| {
         insert(&mut sql, number).await
     });
-    inserted.await.unwrap();
-    Ok(Response::default())
+    Ok(Response::new(inserted.await.err().map(|error| error.to_string())))
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -144,13 +144,19 @@ async fn with_interactive_transactions() {
     let method = JoinLayer::new(&participant).layer(method);
     let (client, pool) = (shop.client(), Pool::new(world.url.as_str()));
     let commit = async |number: usize| {
-        let transaction = client.begin(TIMEOUT).await.unwrap();
-        let called = transaction
-            .layer()
-            .layer(method.clone())
-            .oneshot(Request::new(number.to_string()));
-        called.await.unwrap();
-        transaction.commit_for_answer(TIMEOUT).await.unwrap()
+        for _ in 0..30 {
+            let transaction = client.begin(TIMEOUT).await.unwrap();
+            let called = transaction
+                .layer()
+                .layer(method.clone())
+                .oneshot(Request::new(number.to_string()));
+            match called.await.unwrap().into_body() {
+                // A login times out during a stall.
+                Some(error) => assert!(error.contains("busy:"), "{error}"),
+                None => return transaction.commit_for_answer(TIMEOUT).await.unwrap(),
+            }
+        }
+        panic!("the member stays busy")
     };
     read_after_each_commit(commit, async |number| count_rows(&pool, number).await == 1).await;
 }

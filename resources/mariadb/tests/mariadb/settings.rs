@@ -15,7 +15,7 @@ use unanimo_mariadb::mysql_async::prelude::Queryable as _;
 use unanimo_mariadb::mysql_async::{Conn, Opts};
 use unanimo_mariadb::{ConnectError, ConnectionError, MariaDb, MariaDbOptions, ServerError};
 use unanimo_participant::shared_journal::Promise;
-use unanimo_participant::{Bytes, ResourceError, ResourceManager as _};
+use unanimo_participant::{Bytes, Preparation, ResourceError, ResourceManager as _};
 
 use crate::bindings::assert_binds;
 use crate::reserving_processes::ReservingProcess;
@@ -149,11 +149,19 @@ async fn the_server_rolls_back_a_branch_that_stays_idle() {
     let mut options = world.options();
     options.idle_timeout = Duration::from_secs(1);
     let manager = world.xa_with(options).await;
-    manager.prepare(transaction(1), take_lamp()).await.unwrap();
+    // A stall between two statements of the operation exceeds the idle timeout, too.
+    let mut number = 1;
+    loop {
+        match manager.prepare(transaction(number), take_lamp()).await {
+            Ok(Preparation::Yes { .. }) => break,
+            other => assert!(number < 30, "{other:?}"),
+        }
+        number += 1;
+    }
     world
         .run("set innodb_lock_wait_timeout = 600; update stock set free = 7")
         .await;
-    let voted = manager.vote(transaction(1), Bytes::new()).await;
+    let voted = manager.vote(transaction(number), Bytes::new()).await;
     assert!(
         matches!(voted, Err(ResourceError::Unavailable { .. })),
         "{voted:?}"
@@ -227,7 +235,7 @@ async fn missing_privileges_are_reported_with_the_grant() {
     let manager = world.reserving_with(options.clone()).await;
     manager.holds().await.unwrap();
     manager.binding_table().unwrap().open().await.unwrap();
-    options.url.truncate(options.url.len() - "no_rights".len());
+    options.url = options.url.replace("/no_rights?", "/?");
     let error = expect_connect_error(options).await.to_string();
     assert!(error.contains("names no database"), "{error}");
 }
@@ -558,8 +566,7 @@ async fn an_empty_mariadb_pool_gets_a_connection_and_an_unlimited_one_is_refused
 async fn the_url_of_another_client_works() {
     let world = World::new("other_clients").await;
     let mut options = world.options();
-    options.url +=
-        "?charset=utf8mb4&collation=utf8mb4_bin&timezone=%2B03:00&ssl-mode=DISABLED&connect_timeout=60";
+    options.url += "&charset=utf8mb4&collation=utf8mb4_bin&timezone=%2B03:00&ssl-mode=DISABLED";
     let manager = world.reserving_with(options).await;
     let record = Script::new(&["insert into sold values (concat(@@collation_connection, @@time_zone))"]);
     for number in [1, 2] {

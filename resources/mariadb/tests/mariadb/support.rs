@@ -255,7 +255,7 @@ impl World {
     }
 
     pub(crate) fn options(&self) -> MariaDbOptions {
-        let mut options = MariaDbOptions::new(&self.url, &self.participant());
+        let mut options = MariaDbOptions::new(with_patient_logins(&self.url), &self.participant());
         (options.operation_timeout, options.lock_timeout) = (TIMEOUT, TIMEOUT);
         // The long interval disables sweeps, unless a test shortens it.
         options.sweep_pause = Duration::from_secs(3600);
@@ -293,6 +293,12 @@ impl World {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     }
+}
+
+/// The URL with a `connect_timeout` that outlasts a stall. A pool logs in during an operation, which a timeout would turn into a No.
+pub(crate) fn with_patient_logins(url: &str) -> String {
+    let separator = if url.contains('?') { '&' } else { '?' };
+    format!("{url}{separator}connect_timeout={}", TIMEOUT.as_secs())
 }
 
 /// Connects. Retries if the server has not replied within five seconds, for example during a stall of the machine.

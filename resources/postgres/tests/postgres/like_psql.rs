@@ -95,6 +95,12 @@ async fn the_environment_and_the_password_file_complete_a_connection_string() {
         .unwrap();
     };
     run(&[(EXPECTED, "login"), ("PGPASSWORD", "se:cret")]);
+    // The default mode encrypts as well, so only a failed verification shows that the variable counts.
+    run(&[
+        (EXPECTED, "certificate"),
+        ("PGPASSWORD", "se:cret"),
+        ("PGSSLMODE", "verify-full"),
+    ]);
     let passfile = home.path().join(".pgpass");
     fs::write(
         &passfile,
