@@ -67,8 +67,10 @@ async fn a_subscriber_that_is_dropped_while_it_subscribes_leaves_no_consumer() {
     let server = SERVER.read().await;
     Admin::connect(&server).await.declare("abandoned", &[]).await;
     let (proxy, is_subscribing, is_dropped) = (Proxy::bind(&server).await, Notify::new(), Notify::new());
+    // Delays only the request. A rejection repeats its ids.
+    let mut is_first = true;
     let forwarding = proxy.forward(async |chunk| {
-        if find(chunk, &BASIC_CONSUME).is_some() {
+        if find(chunk, &BASIC_CONSUME).is_some() && std::mem::take(&mut is_first) {
             is_subscribing.notify_one();
             is_dropped.notified().await;
         }
