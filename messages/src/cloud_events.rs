@@ -7,11 +7,22 @@ use crate::message::Message;
 /// The version of CloudEvents.
 pub(crate) const VERSION: &str = "1.0";
 /// Begins the name of an attribute in [`Message::headers`](Message#structfield.headers).
-pub(crate) const EXTENSION: &str = "ce-";
-pub(crate) const CONTENT_TYPE: &str = "content-type";
+pub const EXTENSION: &str = "ce-";
+/// The header with the media type of the payload.
+pub const CONTENT_TYPE: &str = "content-type";
 /// The header of W3C Trace Context.
-pub(crate) const TRACE_PARENT: &str = "traceparent";
-pub(crate) const TRANSACTION: &str = "unanimo-transaction";
+pub const TRACE_PARENT: &str = "traceparent";
+/// The header with the distributed transaction that sent the message.
+pub const TRANSACTION: &str = "unanimo-transaction";
+
+/// Whether a header affects how a message is read or traced, so that an adapter rejects the message if the value is not text. `prefix`
+/// begins the names of attributes in the broker's CloudEvents binding.
+#[cfg(feature = "broker")]
+pub fn is_interpreted(name: &str, prefix: &str) -> bool {
+    let name = name.to_ascii_lowercase();
+    name.starts_with(&prefix.to_ascii_lowercase())
+        || [CONTENT_TYPE, TRACE_PARENT, "tracestate", TRANSACTION].contains(&&*name)
+}
 
 impl Message {
     /// All headers of this message at a broker. `prefix` begins the names of attributes in the broker's CloudEvents binding, such as

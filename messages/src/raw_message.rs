@@ -50,20 +50,31 @@ impl RawMessage {
     ///
     /// The message follows no known convention, or breaks its own.
     pub fn parse(self, prefix: &str) -> Result<Message, Unreadable> {
+        self.read(self.fields(prefix))
+            .map_err(|reason| self.reject(prefix, reason))
+    }
+
+    /// Gives the message up as unreadable, for a reason that only the adapter can see, such as a header that is not text.
+    pub fn reject(self, prefix: &str, reason: String) -> Unreadable {
+        Unreadable {
+            reason,
+            headers: self.fields(prefix),
+            id: self.position,
+            topic: self.topic,
+            key: self.key,
+            payload: self.payload,
+        }
+    }
+
+    /// The first value of each header, by its normalized name.
+    fn fields(&self, prefix: &str) -> Fields {
         let mut headers = Fields::new();
         for (name, value) in &self.headers {
             headers
                 .entry(normalize(name, prefix))
                 .or_insert_with(|| value.clone());
         }
-        self.read(headers.clone()).map_err(|reason| Unreadable {
-            reason,
-            id: self.position,
-            topic: self.topic,
-            key: self.key,
-            headers,
-            payload: self.payload,
-        })
+        headers
     }
 
     fn read(&self, mut headers: Fields) -> Result<Message, String> {

@@ -123,6 +123,7 @@ impl Broker {
                     let create = client.create_queue().queue_name(format!("{topic}.fifo"));
                     create
                         .attributes(QueueAttributeName::FifoQueue, "true")
+                        .attributes(QueueAttributeName::MessageRetentionPeriod, "1209600")
                         .send()
                         .await?;
                 }

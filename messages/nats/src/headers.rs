@@ -3,10 +3,8 @@
 use async_nats::header::NATS_MESSAGE_ID;
 use async_nats::{HeaderMap, HeaderName};
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
-use unanimo_messages::broker::Failure;
+use unanimo_messages::broker::{EXTENSION as PREFIX, Failure, TRACE_PARENT, TRANSACTION};
 use unanimo_messages::{Mark, Message, RawMessage, Unreadable};
-
-const PREFIX: &str = "ce-";
 
 /// Begins the headers that NATS itself reads or writes.
 const RESERVED: &str = "nats-";
@@ -38,7 +36,7 @@ pub(crate) fn write(message: &Message) -> Result<HeaderMap, Failure> {
 
 /// Whether the value of the header with this lower-case name is percent-encoded. Others, such as the content type, travel as they are.
 fn is_encoded(name: &str) -> bool {
-    name.starts_with(PREFIX) || matches!(name, "traceparent" | "unanimo-transaction")
+    name.starts_with(PREFIX) || matches!(name, TRACE_PARENT | TRANSACTION)
 }
 
 /// Parses a message. `position` is used only if the message is unreadable.
@@ -67,14 +65,7 @@ pub(crate) fn read(message: async_nats::Message, position: String) -> Result<Mes
     }
     match undecodable {
         None => raw.parse(PREFIX),
-        Some(name) => Err(Unreadable {
-            reason: format!("the header {name} is not UTF-8"),
-            id: raw.position,
-            topic: raw.topic,
-            key: None,
-            headers: raw.headers.into_iter().collect(),
-            payload: raw.payload,
-        }),
+        Some(name) => Err(raw.reject(PREFIX, format!("the header {name} is not UTF-8"))),
     }
 }
 

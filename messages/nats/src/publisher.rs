@@ -1,8 +1,6 @@
 //! Publishes messages to a stream.
 
-use std::collections::HashMap;
 use std::error::Error as _;
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use async_nats::HeaderMap;
@@ -10,7 +8,7 @@ use async_nats::jetstream::context::{PublishError as Refusal, PublishErrorKind};
 use async_nats::jetstream::message::PublishMessage;
 use async_nats::jetstream::{self, ErrorCode};
 use tokio::time::Instant;
-use unanimo_messages::broker::{Failure, Link, Session};
+use unanimo_messages::broker::{Failure, Link, Session, TopicLinks};
 use unanimo_messages::{Message, PublishError, Publisher};
 
 use crate::session::Connection;
@@ -20,16 +18,13 @@ use crate::{NatsOptions, headers};
 /// How long the check of a stream counts. An operator may edit the stream, or delete its consumer, while the connection lasts.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Maximum topics whose checks are remembered.
-const MAX_TOPICS: usize = 16_384;
-
 /// Publishes to the stream whose subjects include a message's topic, unless its settings can lose confirmed messages. The stream
 /// deduplicates messages within its `duplicate_window`.
 #[derive(Debug)]
 pub struct NatsPublisher {
     options: NatsOptions,
     link: Link<Connection>,
-    routes: Mutex<HashMap<String, Arc<Link<Route>>>>,
+    routes: TopicLinks<Route>,
 }
 
 /// A connection on which the stream of one topic has passed its check.
@@ -51,28 +46,21 @@ impl NatsPublisher {
         Self {
             options,
             link: Link::default(),
-            routes: Mutex::default(),
+            routes: TopicLinks::default(),
         }
     }
 
-    /// Concurrent messages of a topic share one check, and wait for no other topic's.
     async fn route(&self, topic: &str) -> Result<Route, Failure> {
-        let link = {
-            let mut routes = self.routes.lock().unwrap_or_else(PoisonError::into_inner);
-            if routes.len() >= MAX_TOPICS {
-                routes.clear();
-            }
-            Arc::clone(routes.entry(topic.to_owned()).or_default())
-        };
+        // Boxed, so that these rare steps do not enlarge the future of every publish.
         let open = async {
-            let connection = self.link.session(Connection::open(&self.options)).await?;
-            stream::check(&connection, topic).await?;
+            let connection = Box::pin(self.link.session(Connection::open(&self.options))).await?;
+            Box::pin(stream::check(&connection, topic)).await?;
             Ok(Route {
                 connection,
                 checked_at: Instant::now(),
             })
         };
-        link.session(open).await
+        self.routes.session(topic, open).await
     }
 
     async fn store(

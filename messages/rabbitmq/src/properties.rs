@@ -11,7 +11,7 @@ use lapin::BasicProperties;
 use lapin::message::Delivery;
 use lapin::types::{AMQPValue, ShortString};
 use prost_types::Timestamp;
-use unanimo_messages::broker::Failure;
+use unanimo_messages::broker::{CONTENT_TYPE, Failure, is_interpreted};
 use unanimo_messages::{Message, RawMessage, Unreadable};
 use uuid::Uuid;
 
@@ -19,9 +19,6 @@ const PREFIX: &str = "cloudEvents:";
 /// Prefix of headers from JMS producers, whose property names cannot contain colons.
 const OTHER_PREFIX: &str = "cloudEvents_";
 
-const CONTENT_TYPE: &str = "content-type";
-/// The other headers that the library reads, beside the attributes.
-const OWN_HEADERS: [&str; 3] = [CONTENT_TYPE, "traceparent", "unanimo-transaction"];
 /// The beginnings of the names of headers that the server adds.
 const SERVER_HEADERS: [&str; 8] = [
     "timestamp_in_ms",
@@ -118,7 +115,7 @@ pub(crate) fn read(delivery: Delivery) -> Result<Message, Unreadable> {
         }
         match to_text(value) {
             Some(text) => raw.headers.push((name, text)),
-            None if name.starts_with(PREFIX) || OWN_HEADERS.contains(&name.as_str()) => {
+            None if is_interpreted(&name, PREFIX) => {
                 problem = Some(format!(
                     "the header {name} is a table or an array, and has to be text"
                 ));
@@ -126,21 +123,10 @@ pub(crate) fn read(delivery: Delivery) -> Result<Message, Unreadable> {
             None => {}
         }
     }
-    let (id, topic, payload) = (raw.id.clone(), raw.topic.clone(), raw.payload.clone());
+    let id = raw.id.clone();
     let parsed = match problem {
         None => raw.parse(PREFIX),
-        Some(reason) => {
-            let rename = |(name, value): (String, String)| {
-                (name.replacen(PREFIX, "ce-", 1).to_ascii_lowercase(), value)
-            };
-            Err(Unreadable {
-                reason,
-                topic,
-                headers: raw.headers.into_iter().map(rename).collect(),
-                payload,
-                ..Unreadable::default()
-            })
-        }
+        Some(reason) => Err(raw.reject(PREFIX, reason)),
     };
     // AMQP has no position of a delivery. Its substitute is computed only here, because it reads the whole payload.
     parsed.map_err(|unreadable| Unreadable {

@@ -1,6 +1,5 @@
 //! Publishes messages, and waits for their confirms.
 
-use std::collections::HashMap;
 use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -11,7 +10,7 @@ use lapin::types::ShortString;
 use lapin::{BasicProperties, Channel, Confirmation};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
-use unanimo_messages::broker::{Failure, Link, Session};
+use unanimo_messages::broker::{Failure, Link, Session, TopicLinks};
 use unanimo_messages::{Message, PublishError, Publisher};
 
 use crate::connection::Connection;
@@ -50,7 +49,7 @@ struct ChannelPool {
     idle: Arc<Mutex<Vec<Channel>>>,
     permits: Arc<Semaphore>,
     /// The check of each topic's queue, which concurrent publishes share. It holds for this connection.
-    checks: Arc<Mutex<HashMap<String, Arc<Link<SafeQueue>>>>>,
+    checks: Arc<TopicLinks<SafeQueue>>,
 }
 
 /// The result of a successful check.
@@ -135,7 +134,7 @@ impl Publisher for RabbitMqPublisher {
                 Confirmation::Ack(Some(_)) | Confirmation::Nack(Some(_))
             ) {
                 // The queue is gone, and its successor needs a check of its own.
-                pool.checks().remove(&message.topic);
+                pool.checks.forget(&message.topic);
             }
             self.check_confirmation(&confirmation, &message.topic)
         });
@@ -179,7 +178,6 @@ impl ChannelPool {
 
     /// Declares or checks a queue, unless it has passed on this connection.
     async fn check_queue(&self, name: &str, is_cluster: bool) -> Result<SafeQueue, Failure> {
-        let check = Arc::clone(self.checks().entry(name.to_owned()).or_default());
         let checking = async {
             let permit = self.permits.acquire().await;
             // Boxed, so that this rare step does not enlarge the future of every publish.
@@ -190,7 +188,7 @@ impl ChannelPool {
             }
             Ok(SafeQueue)
         };
-        check.session(checking).await
+        self.checks.session(name, checking).await
     }
 
     /// Sends a message, and waits for its confirm. Dropping the future closes the channel.
@@ -223,10 +221,6 @@ impl ChannelPool {
         let selected = channel.confirm_select(ConfirmSelectOptions::default()).await;
         selected.map_err(|error| self.connection.give_up(&error))?;
         Ok(channel)
-    }
-
-    fn checks(&self) -> MutexGuard<'_, HashMap<String, Arc<Link<SafeQueue>>>> {
-        self.checks.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn idle(&self) -> MutexGuard<'_, Vec<Channel>> {

@@ -44,6 +44,7 @@ pub struct RabbitMqSubscriber {
 /// another message.
 ///
 /// If it is dropped, the message counts against `prefetch` until the subscription ends, and is redelivered only then.
+#[derive(Debug)]
 pub struct RabbitMqReceipt(lapin::Acker);
 
 impl RabbitMqReceipt {

@@ -5,9 +5,9 @@ use std::fmt;
 
 use bytes::Bytes;
 use redis::{Cmd, Value};
+use unanimo_messages::broker::{EXTENSION as PREFIX, is_interpreted};
 use unanimo_messages::{Message, RawMessage, Unreadable};
 
-const PREFIX: &str = "ce-";
 /// CloudEvents' name for the payload.
 const DATA: &str = "data";
 
@@ -111,43 +111,22 @@ impl Entry {
         for (name, value) in fields {
             match String::from_utf8(value) {
                 Ok(value) => headers.push((name, value)),
-                Err(_) if is_interpreted(&name) => binary = Some(name),
+                Err(_) if is_interpreted(&name, PREFIX) => binary = Some(name),
                 // Other producers may have binary fields of their own, for which a message has no place.
                 Err(_) => {}
             }
         }
-        let (position, topic) = (self.id.to_string(), topic.to_owned());
+        // The id of an entry identifies no message: a producer that retries gets a new one.
+        let raw = RawMessage {
+            position: self.id.to_string(),
+            topic: topic.to_owned(),
+            headers,
+            payload,
+            ..RawMessage::default()
+        };
         Some(match binary {
-            Some(name) => Err(Unreadable {
-                reason: format!("the field {name} is not UTF-8"),
-                id: position,
-                topic,
-                key: None,
-                headers: headers
-                    .into_iter()
-                    .map(|(name, value)| (name.to_ascii_lowercase(), value))
-                    .collect(),
-                payload,
-            }),
-            // The id of an entry identifies no message: a producer that retries gets a new one.
-            None => RawMessage {
-                position,
-                topic,
-                headers,
-                payload,
-                ..RawMessage::default()
-            }
-            .parse(PREFIX),
+            Some(name) => Err(raw.reject(PREFIX, format!("the field {name} is not UTF-8"))),
+            None => raw.parse(PREFIX),
         })
     }
-}
-
-/// Whether a field affects how the message is read.
-fn is_interpreted(name: &str) -> bool {
-    let name = name.to_ascii_lowercase();
-    name.starts_with(PREFIX)
-        || matches!(
-            &*name,
-            "content-type" | "traceparent" | "tracestate" | "unanimo-transaction"
-        )
 }

@@ -1,6 +1,6 @@
 //! Converts messages to SQS. CloudEvents has no binding for SQS, so the attributes are named like the headers of the HTTP binding.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 
 use aws_sdk_sqs::primitives::Blob;
 use aws_sdk_sqs::types::{Message as Received, MessageAttributeValue, MessageSystemAttributeName};
@@ -8,10 +8,9 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use sha2::{Digest as _, Sha256};
-use unanimo_messages::broker::Failure;
+use unanimo_messages::broker::{EXTENSION as PREFIX, Failure};
 use unanimo_messages::{Mark, Message, RawMessage, Unreadable};
 
-const PREFIX: &str = "ce-";
 const SUBJECT: &str = "ce-subject";
 
 /// The encoding of a payload that is not plain text. The attribute is from CloudEvents 0.3, which defined it for text-only transports.
@@ -19,6 +18,12 @@ const ENCODING: &str = "ce-datacontentencoding";
 const BASE64: &str = "base64";
 /// Placeholder for an empty payload, because SQS refuses an empty body.
 const EMPTY: &str = "empty";
+
+/// The attribute for the headers that SQS cannot carry in attributes of their own, as a JSON object. [`RawMessage::parse`] unpacks it.
+const OVERFLOW: &str = "unanimo-headers";
+
+/// SQS's maximum number of attributes.
+const MAX_ATTRIBUTES: usize = 10;
 
 /// SQS's maximum size of a message with its attributes.
 const MAX_BYTES: usize = 1024 * 1024;
@@ -45,12 +50,14 @@ impl Entry {
             Ok(text) if is_text(text) => (None, text.to_owned()),
             _ => (Some(BASE64), STANDARD.encode(&message.payload)),
         };
-        headers.extend(encoding.map(|encoding| (ENCODING.to_owned(), encoding.to_owned())));
-        // SQS refuses an empty attribute.
-        headers.retain(|(_, value)| !value.is_empty());
+        // First, because it has to get an attribute of its own.
+        headers.splice(
+            ..0,
+            encoding.map(|encoding| (ENCODING.to_owned(), encoding.to_owned())),
+        );
 
         let (mut bytes, mut attributes) = (body.len(), HashMap::new());
-        for (name, value) in headers {
+        for (name, value) in pack(headers)? {
             let attribute = MessageAttributeValue::builder();
             let (kind, attribute) = if is_text(&value) {
                 ("String", attribute.string_value(&value))
@@ -78,6 +85,39 @@ impl Entry {
     }
 }
 
+/// Moves the headers that SQS would refuse, for their names, their empty values or their number, into [`OVERFLOW`].
+fn pack(headers: Vec<(String, String)>) -> Result<Vec<(String, String)>, Failure> {
+    let (mut own, mut overflow) = (Vec::new(), BTreeMap::new());
+    for (name, value) in headers {
+        if name == ENCODING && !own.is_empty() {
+            return Err(Failure::Refused(format!(
+                "the header {ENCODING} is reserved on SQS: use another name"
+            )));
+        } else if is_attribute_name(&name) && !value.is_empty() {
+            own.push((name, value));
+        } else if name != SUBJECT {
+            overflow.insert(name, value);
+        }
+    }
+    if own.len() > MAX_ATTRIBUTES || !overflow.is_empty() {
+        overflow.extend(own.split_off(own.len().min(MAX_ATTRIBUTES - 1)));
+        own.push((OVERFLOW.to_owned(), serde_json::json!(overflow).to_string()));
+    }
+    Ok(own)
+}
+
+fn is_attribute_name(name: &str) -> bool {
+    let is_word = |word: &str| {
+        !word.is_empty()
+            && word
+                .bytes()
+                .all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_'))
+    };
+    let lower = name.to_ascii_lowercase();
+    let is_reserved = lower.starts_with("aws.") || lower.starts_with("amazon.") || name == OVERFLOW;
+    name.len() <= 256 && name.split('.').all(is_word) && !is_reserved
+}
+
 /// Parses a message written by this library, or by another producer that follows CloudEvents.
 pub(crate) fn read(received: Received, topic: &str) -> Result<Message, Unreadable> {
     let attributes = received.message_attributes.unwrap_or_default();
@@ -90,26 +130,19 @@ pub(crate) fn read(received: Received, topic: &str) -> Result<Message, Unreadabl
     let encoding = headers.remove(ENCODING);
     // Our own groups may be hashes of the key. The placeholder group of keyless messages does not count as a key.
     let is_key = |group: &String| *group != accepted_id(headers.get(SUBJECT).map_or("", String::as_str));
-    let (key, id) = (group.filter(is_key), received.message_id.unwrap_or_default());
-    let body = Bytes::from(received.body.unwrap_or_default());
-    let payload = decode(encoding.as_deref(), &body).map_err(|reason| Unreadable {
-        reason,
-        id: id.clone(),
+    let raw = RawMessage {
+        position: received.message_id.unwrap_or_default(),
         topic: topic.to_owned(),
-        key: key.clone(),
-        headers: headers.clone().into_iter().collect(),
-        payload: body.clone(),
-    })?;
-    RawMessage {
-        position: id,
-        topic: topic.to_owned(),
-        key,
+        key: group.filter(is_key),
         // The deduplication id may be a hash of the content, which two distinct messages can share.
         id: None,
         headers: headers.into_iter().collect(),
-        payload,
+        payload: received.body.unwrap_or_default().into(),
+    };
+    match decode(encoding.as_deref(), &raw.payload) {
+        Ok(payload) => RawMessage { payload, ..raw }.parse(PREFIX),
+        Err(reason) => Err(raw.reject(PREFIX, reason)),
     }
-    .parse(PREFIX)
 }
 
 fn decode(encoding: Option<&str>, body: &Bytes) -> Result<Bytes, String> {
@@ -202,6 +235,33 @@ mod tests {
             let entry = Entry::of(&sent).unwrap();
             assert_eq!(entry.body, body);
             assert!(entry.attributes.len() <= 10, "SQS accepts at most 10 attributes");
+            assert_eq!(read(received(entry), "orders").unwrap(), sent);
+        }
+    }
+
+    #[test]
+    fn headers_that_sqs_would_refuse_share_an_attribute() {
+        let many: Vec<String> = (0..20).map(|n| format!("h{n}")).collect();
+        let many = many.iter().map(|name| (name.as_str(), "1")).collect();
+        for headers in [
+            many,
+            vec![
+                ("aws.a", "1"),
+                ("a..b", "1"),
+                ("a!", "\0"),
+                ("empty", ""),
+                (OVERFLOW, "1"),
+            ],
+        ] {
+            let sent = Message {
+                headers: headers
+                    .into_iter()
+                    .map(|(name, value)| (name.to_owned(), value.to_owned()))
+                    .collect(),
+                ..message("42", b"\0")
+            };
+            let entry = Entry::of(&sent).unwrap();
+            assert_eq!(entry.attributes.len(), MAX_ATTRIBUTES);
             assert_eq!(read(received(entry), "orders").unwrap(), sent);
         }
     }

@@ -26,13 +26,14 @@
     reason = "an unreadable message is smaller than a readable one"
 )]
 
+mod endpoint;
 mod entry;
 mod key_file;
 mod options;
-mod plain_text;
 mod publisher;
 mod queue;
 mod reader;
+mod settings;
 mod source;
 mod subscriber;
 

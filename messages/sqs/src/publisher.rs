@@ -1,23 +1,34 @@
 //! Publishes messages to queues.
 
-use std::collections::HashMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
 use aws_sdk_sqs::error::ProvideErrorMetadata as _;
-use tokio::time::timeout;
-use unanimo_messages::broker::Failure;
+use tokio::time::{Instant, timeout};
+use unanimo_messages::broker::{Failure, Session, TopicLinks};
 use unanimo_messages::{Message, PublishError, Publisher};
 
 use crate::SqsOptions;
 use crate::entry::Entry;
 use crate::queue::{self, Queue};
+use crate::settings::{self, CHECK_INTERVAL, Role};
 
-/// Publishes each message to the queue named after its topic, with the suffix `.fifo`. SQS deduplicates messages for five minutes.
+/// Publishes each message to the queue named after its topic, with the suffix `.fifo`, unless its attributes can lose or reorder messages.
+/// SQS deduplicates messages for five minutes.
 #[derive(Debug)]
 pub struct SqsPublisher {
     options: SqsOptions,
-    /// Cache of queue lookups, by topic.
-    queues: Mutex<HashMap<String, Queue>>,
+    queues: TopicLinks<SafeQueue>,
+}
+
+/// A queue that has passed its check.
+#[derive(Clone, Debug)]
+struct SafeQueue {
+    queue: Queue,
+    checked_at: Instant,
+}
+
+impl Session for SafeQueue {
+    fn is_open(&self) -> bool {
+        self.checked_at.elapsed() < CHECK_INTERVAL
+    }
 }
 
 impl SqsPublisher {
@@ -25,7 +36,7 @@ impl SqsPublisher {
     pub fn new(options: SqsOptions) -> Self {
         Self {
             options: options.guarded(),
-            queues: Mutex::default(),
+            queues: TopicLinks::default(),
         }
     }
 
@@ -52,28 +63,38 @@ impl SqsPublisher {
                 PublishError::Refused { reason }
             }
             // All other errors concern the whole topic, not this message.
-            _ => queue.failure(&error).into_retryable(),
+            _ => {
+                let failure = queue.failure(&error);
+                if matches!(failure, Failure::Refused(_)) {
+                    // The queue may be gone, and its successor needs a check of its own.
+                    self.queues.forget(&message.topic);
+                }
+                failure.into_retryable()
+            }
         })
     }
 
     async fn queue(&self, topic: &str) -> Result<Queue, PublishError> {
-        let known = self.queues().get(topic).cloned();
-        if let Some(queue) = known {
-            return Ok(queue);
-        }
-        let name = queue::name(topic)?;
-        let found = Queue::find(&self.options.client, name).await;
-        let queue = found.map_err(Failure::into_retryable)?;
-        self.queues().insert(topic.to_owned(), queue.clone());
-        Ok(queue)
-    }
-
-    fn queues(&self) -> MutexGuard<'_, HashMap<String, Queue>> {
-        self.queues.lock().unwrap_or_else(PoisonError::into_inner)
+        let (client, name) = (&self.options.client, queue::name(topic)?);
+        // Boxed, so that this rare step does not enlarge the future of every publish.
+        let open = async {
+            let queue = Box::pin(Queue::find(client, name)).await?;
+            Box::pin(settings::check(client, &queue, Role::Publisher)).await?;
+            Ok(SafeQueue {
+                queue,
+                checked_at: Instant::now(),
+            })
+        };
+        let safe = self.queues.session(topic, open).await;
+        Ok(safe.map_err(Failure::into_retryable)?.queue)
     }
 }
 
 impl Publisher for SqsPublisher {
+    fn check(&self) -> Result<(), String> {
+        self.options.check().map_err(|failure| failure.to_string())
+    }
+
     async fn publish(&self, message: &Message) -> Result<(), PublishError> {
         let within = self.options.confirm_timeout;
         timeout(within, self.store(message)).await.unwrap_or_else(|_| {

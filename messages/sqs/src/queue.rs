@@ -13,6 +13,9 @@ const SUFFIX: &str = ".fifo";
 /// Maximum length of a name without the suffix.
 const MAX_NAME: usize = 75;
 
+/// The longest time for which SQS keeps a message, in seconds: 14 days.
+pub(crate) const MAX_RETENTION: u32 = 14 * 24 * 3600;
+
 /// The name of a topic's queue.
 pub(crate) fn name(topic: &str) -> Result<String, Failure> {
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_');
@@ -28,7 +31,7 @@ pub(crate) fn name(topic: &str) -> Result<String, Failure> {
 /// A queue in the client's account and region.
 #[derive(Clone, Debug)]
 pub(crate) struct Queue {
-    name: String,
+    pub(crate) name: String,
     /// The URL. It stays valid if the queue is deleted and created again.
     pub(crate) url: String,
 }
@@ -52,6 +55,11 @@ impl Queue {
     }
 }
 
+/// Whether an error code stands for a missing permission.
+pub(crate) fn is_denied(code: &str) -> bool {
+    matches!(code, "AccessDenied" | "AccessDeniedException")
+}
+
 fn failure<E, R>(error: &SdkError<E, R>, queue: &str) -> Failure
 where
     E: ProvideErrorMetadata + Error + 'static,
@@ -67,9 +75,9 @@ where
     match code {
         "AWS.SimpleQueueService.NonExistentQueue" | "QueueDoesNotExist" => Failure::Refused(format!(
             "there is no queue {queue} in the account and the region of the SQS client, or its role may not use it. To create it: \
-             aws sqs create-queue --queue-name {queue} --attributes FifoQueue=true"
+             aws sqs create-queue --queue-name {queue} --attributes FifoQueue=true,MessageRetentionPeriod={MAX_RETENTION}"
         )),
-        "AccessDenied" | "AccessDeniedException" => Failure::Refused(format!(
+        _ if is_denied(code) => Failure::Refused(format!(
             "SQS denied access for the client's role: {detail}. Permit the action on the queue {queue} in the role's policy"
         )),
         "RequestThrottled" | "ThrottlingException" => Failure::Unavailable(format!(

@@ -9,12 +9,13 @@ use aws_sdk_sqs::config::timeout::TimeoutConfig;
 use aws_sdk_sqs::error::ProvideErrorMetadata as _;
 use aws_sdk_sqs::types::{Message, MessageSystemAttributeName};
 use futures::future::join_all;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use unanimo_messages::Delivery;
 use unanimo_messages::broker::{DeliverySender, Failure};
 use uuid::Uuid;
 
 use crate::entry;
+use crate::settings::CHECK_INTERVAL;
 use crate::source::{BATCH, Source, SqsReceipt};
 
 /// Duration of a long poll: the maximum that SQS allows.
@@ -71,8 +72,13 @@ impl Reader {
             .operation_attempt_timeout(POLL_TIMEOUT)
             .disable_operation_timeout()
             .build();
+        let mut next_check = Instant::now();
         loop {
             let room = source.held.room(options.prefetch).await;
+            if Instant::now() >= next_check {
+                source.check_settings().await?;
+                next_check = Instant::now() + CHECK_INTERVAL;
+            }
             let receive = options.client.receive_message().queue_url(&queue.url);
             let receive = receive
                 .receive_request_attempt_id(self.request)

@@ -11,6 +11,7 @@ use unanimo_messages::broker::{Failure, HeldDeliveries, Hold};
 
 use crate::SqsOptions;
 use crate::queue::{self, Queue};
+use crate::settings::{self, Role};
 
 /// Maximum entries in one request to SQS.
 pub(crate) const BATCH: usize = 10;
@@ -49,6 +50,13 @@ impl Source {
         };
         let found = timeout(REQUEST_TIMEOUT, self.queue.get_or_try_init(find)).await;
         found.map_err(|_| self.timed_out())?
+    }
+
+    pub(crate) async fn check_settings(&self) -> Result<(), Failure> {
+        let check = settings::check(&self.options.client, self.queue().await?, Role::Subscriber);
+        timeout(REQUEST_TIMEOUT, check)
+            .await
+            .map_err(|_| self.timed_out())?
     }
 
     fn timed_out(&self) -> Failure {

@@ -1,10 +1,15 @@
 //! A connection shared by many callers, and replaced when it is lost.
 
+use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, MutexGuard, PoisonError};
 
 use tokio::sync::Mutex;
 
 use super::Failure;
+
+/// Maximum topics that [`TopicLinks`] remembers.
+const MAX_TOPICS: usize = 16_384;
 
 /// A connection to a broker.
 pub trait Session: Clone + Send {
@@ -71,9 +76,54 @@ impl<S: Session> Link<S> {
     }
 }
 
+/// A [`Link`] for each topic, for the result of a lookup or a check. Concurrent messages of a topic share one attempt, and wait for no
+/// other topic's.
+#[derive(Debug)]
+pub struct TopicLinks<S>(std::sync::Mutex<HashMap<String, Arc<Link<S>>>>);
+
+impl<S> Default for TopicLinks<S> {
+    fn default() -> Self {
+        Self(std::sync::Mutex::default())
+    }
+}
+
+impl<S: Session> TopicLinks<S> {
+    /// As [`Link::session`], for one topic.
+    ///
+    /// # Errors
+    ///
+    /// The error of `open`.
+    pub async fn session(
+        &self,
+        topic: &str,
+        open: impl Future<Output = Result<S, Failure>> + Send,
+    ) -> Result<S, Failure> {
+        self.link(topic).session(open).await
+    }
+
+    /// Makes the next caller open this topic again.
+    pub fn forget(&self, topic: &str) {
+        self.links().remove(topic);
+    }
+
+    fn link(&self, topic: &str) -> Arc<Link<S>> {
+        let mut links = self.links();
+        if let Some(link) = links.get(topic) {
+            return Arc::clone(link);
+        }
+        if links.len() >= MAX_TOPICS {
+            links.clear();
+        }
+        Arc::clone(links.entry(topic.to_owned()).or_default())
+    }
+
+    fn links(&self) -> MutexGuard<'_, HashMap<String, Arc<Link<S>>>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
     use std::sync::atomic::AtomicBool;
 
     use tokio::task::yield_now;

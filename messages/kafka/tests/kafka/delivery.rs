@@ -43,7 +43,7 @@ async fn a_message_arrives_as_it_was_sent() {
     }
 
     let mut subscriber = subscribe(options(&network), name);
-    guarantees::a_message_arrives_as_it_was_sent(&sent, &mut subscriber).await;
+    assert_eq!(receive(&mut subscriber).await.message.unwrap(), sent);
 }
 
 #[tokio::test]
@@ -80,8 +80,10 @@ async fn a_dropped_receipt_causes_redelivery() {
     let (name, network) = ("dropped", network().await);
     create_topic(name, 1).await;
     let publisher = KafkaPublisher::new(options(&network));
-    let subscriber = subscribe(options(&network), name);
-    guarantees::a_dropped_receipt_causes_redelivery(name, &publisher, subscriber).await;
+    let mut subscriber = subscribe(options(&network), name);
+    crate::outcomes::publish(&publisher, &message(name, "a", 7)).await;
+    assert_eq!(number(&receive(&mut subscriber).await), 7);
+    guarantees::settle_in_order(7..8, &mut subscriber).await;
 }
 
 #[tokio::test]
@@ -243,12 +245,9 @@ async fn nothing_confirmed_is_lost_or_out_of_order_when_connections_are_cut() {
     create_topic(name, 4).await;
     let publisher = KafkaPublisher::new(options(&network));
     let subscriber = subscribe(options(&network), name);
-    guarantees::nothing_confirmed_is_lost_or_out_of_order_when_the_server_is_killed(
-        name,
-        publisher,
-        subscriber,
-        move || network.cut(),
-    )
+    guarantees::nothing_confirmed_is_lost_or_out_of_order(150, 3, name, publisher, subscriber, move || {
+        network.cut()
+    })
     .await;
 }
 

@@ -10,18 +10,21 @@ use tokio::time::sleep;
 use unanimo_messages::{Message, Subscriber as _};
 use unanimo_messages_nats::{NatsPublisher, NatsSubscriber};
 
-use crate::guarantees;
 use crate::orders::until;
 use crate::outcomes::{assert_failure, publish, subscription_refusal};
 use crate::server::{SERVER, connect, create_stream, options, redelivering};
 use crate::support::{TIMEOUT, fresh_folder, message, receive};
+use crate::{guarantees, standby};
 
 #[tokio::test]
-async fn a_message_arrives_as_it_was_sent() {
+async fn a_message_is_stored_once_with_the_headers_of_the_binding() {
     let (topic, options) = ("whole", options(&SERVER.url()));
     let mut stream = create_stream(&SERVER.url(), topic, Config::default()).await;
-    let sent = guarantees::whole_message(topic);
-    let publisher = NatsPublisher::new(options.clone());
+    let sent = Message {
+        content_type: Some("text/plain; charset=utf-8".to_owned()),
+        ..guarantees::whole_message(topic)
+    };
+    let publisher = NatsPublisher::new(options);
     publish(&publisher, &sent).await;
     // A duplicate is confirmed, but stored once.
     publish(&publisher, &sent).await;
@@ -30,6 +33,7 @@ async fn a_message_arrives_as_it_was_sent() {
     let stored = stream.get_raw_message(1).await.unwrap().headers;
     for (name, value) in [
         ("Nats-Msg-Id", "shop%20whole-Zo%C3%AB's%20order,%20100%25-1"),
+        ("content-type", "text/plain; charset=utf-8"),
         ("ce-specversion", "1.0"),
         ("ce-type", "OrderPlaced"),
         ("ce-subject", "Zo%C3%AB's%20order,%20100%25"),
@@ -38,18 +42,6 @@ async fn a_message_arrives_as_it_was_sent() {
     ] {
         assert_eq!(stored.get(name).unwrap().as_str(), value, "{name}");
     }
-
-    let mut subscriber = NatsSubscriber::new(options, topic, "billing");
-    guarantees::a_message_arrives_as_it_was_sent(&sent, &mut subscriber).await;
-}
-
-#[tokio::test]
-async fn unacknowledged_messages_are_redelivered_before_later_ones() {
-    let (topic, options) = ("again", redelivering(&SERVER.url()));
-    create_stream(&SERVER.url(), topic, Config::default()).await;
-    let publisher = NatsPublisher::new(options.clone());
-    let subscribe = || NatsSubscriber::new(options.clone(), topic, "billing");
-    guarantees::unacknowledged_messages_are_redelivered_before_later_ones(topic, &publisher, subscribe).await;
 }
 
 #[tokio::test]
@@ -58,7 +50,7 @@ async fn one_process_reads_at_a_time() {
     create_stream(&SERVER.url(), topic, Config::default()).await;
     let publisher = NatsPublisher::new(options.clone());
     let subscribe = || NatsSubscriber::new(options.clone(), topic, "billing");
-    guarantees::one_process_reads_at_a_time(topic, &publisher, subscribe, 0).await;
+    standby::one_process_reads_at_a_time(topic, &publisher, subscribe, 0).await;
 }
 
 /// A stall of the machine may delay one extension past its deadline, but not all ten.
@@ -79,15 +71,6 @@ async fn the_deadline_of_a_slow_handler_is_extended() {
         }
     }
     panic!("each message was redelivered while it was handled, or could not be acknowledged");
-}
-
-#[tokio::test]
-async fn a_dropped_receipt_causes_redelivery() {
-    let (topic, options) = ("dropped", redelivering(&SERVER.url()));
-    create_stream(&SERVER.url(), topic, Config::default()).await;
-    let subscriber = NatsSubscriber::new(options.clone(), topic, "billing");
-    let publisher = NatsPublisher::new(options);
-    guarantees::a_dropped_receipt_causes_redelivery(topic, &publisher, subscriber).await;
 }
 
 #[tokio::test]
@@ -160,7 +143,7 @@ async fn topics_of_one_stream_share_a_name() {
         until(async || stream.consumer_info(name).await.is_ok()).await;
         let sent = message(topic, "a", 1);
         publish(&publisher, &sent).await;
-        guarantees::a_message_arrives_as_it_was_sent(&sent, &mut subscriber).await;
+        assert_eq!(receive(&mut subscriber).await.message.unwrap(), sent);
     }
     assert_eq!(stream.get_info().await.unwrap().state.consumer_count, 3);
     let late = NatsSubscriber::new(without_start, "regions.us", "audit");
@@ -168,45 +151,20 @@ async fn topics_of_one_stream_share_a_name() {
 }
 
 #[tokio::test]
-async fn further_headers_survive_and_other_producers_are_read() {
+async fn a_plain_message_has_its_deduplication_id() {
     let (url, topic) = (SERVER.url(), "conventions");
-    let stream = create_stream(&url, topic, Config::default()).await;
-    let content_type = "text/plain; charset=utf-8";
-    let sent = Message {
-        content_type: Some(content_type.to_owned()),
-        headers: [("ce-tenant", "Zoë 100%"), ("etag", "\"%41\"")]
-            .map(|(name, value)| (name.to_owned(), value.to_owned()))
-            .into(),
-        ..message(topic, "a", 1)
-    };
+    create_stream(&url, topic, Config::default()).await;
     let mut subscriber = NatsSubscriber::new(options(&url), topic, "billing");
-    publish(&NatsPublisher::new(options(&url)), &sent).await;
-    guarantees::a_message_arrives_as_it_was_sent(&sent, &mut subscriber).await;
-    let stored = stream.get_raw_message(1).await.unwrap().headers;
-    assert_eq!(stored.get("content-type").unwrap().as_str(), content_type);
-
-    let client = connect(&url).await;
-    let event = r#"{"specversion":"1.0","id":"7","source":"erp","type":"Paid","data":2}"#;
-    for (name, value, body, expected) in [
-        (
-            "Content-Type",
-            "application/cloudevents+json",
-            event,
-            ("7", "erp"),
-        ),
-        ("Nats-Msg-Id", "8", "2", ("8", topic)),
-    ] {
-        let mut headers = HeaderMap::new();
-        headers.insert(name, value);
-        client
-            .publish_with_headers(topic, headers, body.into())
-            .await
-            .unwrap();
-        let read = receive(&mut subscriber).await.message.unwrap();
-        assert_eq!(
-            ((&*read.id, &*read.source), &*read.payload),
-            (expected, &b"2"[..])
-        );
-        assert!(read.headers.is_empty(), "{:?}", read.headers);
-    }
+    let (client, mut headers) = (connect(&url).await, HeaderMap::new());
+    headers.insert("Nats-Msg-Id", "8");
+    client
+        .publish_with_headers(topic, headers, "2".into())
+        .await
+        .unwrap();
+    let read = receive(&mut subscriber).await.message.unwrap();
+    assert_eq!(
+        (&*read.id, &*read.source, &*read.payload),
+        ("8", topic, &b"2"[..])
+    );
+    assert!(read.headers.is_empty(), "{:?}", read.headers);
 }

@@ -6,7 +6,7 @@ use async_nats::jetstream::stream::{Config, DiscardPolicy};
 use futures::StreamExt as _;
 use local_processes::{NatsServer, PortBlock};
 use tokio::time::timeout;
-use unanimo_messages::{Message, Publisher as _, Subscriber as _};
+use unanimo_messages::{Message, Subscriber as _};
 use unanimo_messages_nats::{NatsOptions, NatsPublisher, NatsSubscriber, Start};
 
 use crate::outcomes::{assert_failure, publish, refusal, subscription_refusal};
@@ -293,30 +293,6 @@ async fn a_subscription_that_would_lose_or_repeat_messages_is_refused() {
 }
 
 #[tokio::test]
-async fn an_unreadable_message_is_delivered_as_such() {
-    let (url, topic) = (SERVER.url(), "foreign");
-    create_stream(&url, topic, Config::default()).await;
-    let mut subscriber = NatsSubscriber::new(options(&url), topic, "billing");
-    let client = connect(&url).await;
-    client.publish(topic, "hello".into()).await.unwrap();
-    client.flush().await.unwrap();
-    // After a stall the acknowledgement fails, and the message is redelivered.
-    for attempt in 1.. {
-        let delivery = receive(&mut subscriber).await;
-        let unreadable = delivery.message.unwrap_err();
-        assert!(unreadable.id.starts_with("foreign 1 "), "{}", unreadable.id);
-        assert_eq!(&*unreadable.payload, &b"hello"[..]);
-        assert!(unreadable.reason.contains("no CloudEvent"), "{unreadable}");
-        match subscriber.acknowledge(vec![delivery.receipt]).await {
-            Ok(()) => break,
-            Err(error) => assert!(attempt < 3, "{error}"),
-        }
-    }
-    publish(&NatsPublisher::new(options(&url)), &message(topic, "a", 2)).await;
-    assert_eq!(number(&receive(&mut subscriber).await), 2);
-}
-
-#[tokio::test]
 async fn an_unreadable_message_of_a_recreated_stream_has_a_new_id() {
     let (url, topic) = (SERVER.url(), "recreated");
     let mut jetstream = async_nats::jetstream::new(connect(&url).await);
@@ -334,24 +310,6 @@ async fn an_unreadable_message_of_a_recreated_stream_has_a_new_id() {
     }
     assert_eq!(ids[0], ids[1], "all deliveries of a message have one id");
     assert_ne!(ids[0], ids[2]);
-}
-
-#[test]
-fn a_wrong_url_is_refused_at_the_start() {
-    for url in [
-        "",
-        "http://localhost",
-        "nats://",
-        "nats://localhost:x",
-        "wss://localhost",
-        "nats://localhost,",
-    ] {
-        let refused = NatsPublisher::new(options(url)).check().unwrap_err();
-        assert!(refused.contains("write tls://"), "{url}: {refused}");
-    }
-    NatsPublisher::new(options("localhost,tls://localhost:4223"))
-        .check()
-        .unwrap();
 }
 
 #[tokio::test]

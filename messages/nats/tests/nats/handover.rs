@@ -63,9 +63,10 @@ async fn nothing_confirmed_is_lost_or_out_of_order_when_connections_are_cut() {
     let options = redelivering(&format!("nats://{}", network.address));
     let publisher = NatsPublisher::new(options.clone());
     let subscriber = NatsSubscriber::new(options, topic, "billing");
-    let (messages_per_key, cut) = (100, move || network.cut());
+    let (messages_per_key, cuts, cut) = (100, 3, move || network.cut());
     guarantees::nothing_confirmed_is_lost_or_out_of_order(
         messages_per_key,
+        cuts,
         topic,
         publisher,
         subscriber,

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, missing_docs)]
 
 mod bad_headers;
+mod contract;
 mod delivery;
 mod failures;
 #[path = "../../../tests/brokers/guarantees.rs"]
@@ -22,5 +23,9 @@ mod passwords;
 mod restarts;
 mod secrets;
 mod server;
+#[path = "../../../tests/brokers/standby.rs"]
+mod standby;
+#[path = "../../../tests/brokers/suite.rs"]
+mod suite;
 #[path = "../../../tests/brokers/support.rs"]
 mod support;

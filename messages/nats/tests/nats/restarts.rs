@@ -1,31 +1,13 @@
-//! A server that is killed while messages are in flight, or loses its store.
+//! A server that loses its store.
 
 use async_nats::jetstream::stream::Config;
 use local_processes::NatsServer;
 use unanimo_messages::Subscriber as _;
 use unanimo_messages_nats::{NatsPublisher, NatsSubscriber};
 
-use crate::guarantees;
 use crate::outcomes::publish;
-use crate::server::{create_stream, options, receive_after_failures, redelivering};
+use crate::server::{create_stream, options, receive_after_failures};
 use crate::support::{fresh_folder, message, number, receive};
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nothing_confirmed_is_lost_or_out_of_order_when_the_server_is_killed() {
-    let topic = "orders";
-    let mut server = NatsServer::start(&fresh_folder(), &[]).unwrap();
-    create_stream(&server.url(), topic, Config::default()).await;
-    let publisher = NatsPublisher::new(redelivering(&server.url()));
-    let subscriber = NatsSubscriber::new(redelivering(&server.url()), topic, "billing");
-    let restart = move || {
-        server.kill().unwrap();
-        server.restart().unwrap();
-    };
-    guarantees::nothing_confirmed_is_lost_or_out_of_order_when_the_server_is_killed(
-        topic, publisher, subscriber, restart,
-    )
-    .await;
-}
 
 #[tokio::test]
 async fn a_new_message_with_the_sequence_number_of_a_held_one_is_delivered() {

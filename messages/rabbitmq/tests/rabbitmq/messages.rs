@@ -14,7 +14,7 @@ use crate::server::{Admin, SERVER, options, publisher, subscriber};
 use crate::support::{message, receive};
 
 #[tokio::test]
-async fn a_message_arrives_with_all_its_headers() {
+async fn a_message_is_stored_with_the_headers_of_the_binding() {
     let server = SERVER.read().await;
     let admin = Admin::connect(&server).await;
     admin.declare("headers", &[]).await;
@@ -53,14 +53,10 @@ async fn a_message_arrives_with_all_its_headers() {
     ] {
         assert_eq!(headers[name], AMQPValue::LongString(value.into()), "{name}");
     }
-
-    publisher.publish(&sent).await.unwrap();
-    let delivery = receive(&mut subscriber(&server, "headers")).await;
-    assert_eq!(delivery.message.unwrap(), sent);
 }
 
 #[tokio::test]
-async fn messages_of_other_producers_are_read_or_delivered_as_unreadable() {
+async fn jms_headers_are_read_and_equal_unreadable_messages_get_distinct_ids() {
     let server = SERVER.read().await;
     let admin = Admin::connect(&server).await;
     admin.declare("others", &[]).await;
@@ -87,7 +83,6 @@ async fn messages_of_other_producers_are_read_or_delivered_as_unreadable() {
         b"{}",
     )
     .await;
-    send(&[("cloudEvents:id", text("8"))], b"half").await;
     for _ in ["one", "another"] {
         send(&[], b"plain").await;
     }
@@ -99,11 +94,10 @@ async fn messages_of_other_producers_are_read_or_delivered_as_unreadable() {
     assert_eq!(read.time, message("", "", 0).time);
     subscriber.acknowledge(vec![delivery.receipt]).await.unwrap();
     let mut ids = HashSet::new();
-    for (payload, missing) in [("half", "source"), ("plain", "no id"), ("plain", "no id")] {
+    for _ in ["one", "another"] {
         let delivery = receive(&mut subscriber).await;
         let unreadable = delivery.message.unwrap_err();
-        assert!(unreadable.reason.contains(missing), "{unreadable}");
-        assert_eq!(unreadable.payload, payload);
+        assert!(unreadable.reason.contains("no id"), "{unreadable}");
         assert!(ids.insert(unreadable.id), "each message has its own id");
     }
 }
@@ -132,7 +126,7 @@ async fn unreadable_messages_with_one_id_are_distinguished_by_payload() {
 }
 
 #[tokio::test]
-async fn unacknowledged_messages_are_redelivered_in_order() {
+async fn only_unacknowledged_messages_of_the_prefetch_are_redelivered() {
     let server = SERVER.read().await;
     let admin = Admin::connect(&server).await;
     admin.declare("again", &[]).await;
@@ -219,7 +213,7 @@ async fn a_subscriber_connects_although_its_calls_are_cancelled() {
 }
 
 #[tokio::test]
-async fn structured_events_plain_messages_and_typed_headers_are_read() {
+async fn plain_messages_and_typed_headers_are_read() {
     let server = SERVER.read().await;
     let admin = Admin::connect(&server).await;
     admin.declare("modes", &[]).await;
@@ -232,14 +226,6 @@ async fn structured_events_plain_messages_and_typed_headers_are_read() {
         sent.await.unwrap();
         receive(&mut subscriber).await.message
     };
-    let structured =
-        BasicProperties::default().with_content_type("application/cloudevents+json; charset=utf-8".into());
-    let event =
-        br#"{"specversion":"1.0","id":"7","source":"/shop","type":"Placed","subject":"a","data":{"n":1}}"#;
-    let read = pass(structured, event).await.unwrap();
-    assert_eq!((&*read.id, &*read.source, &*read.key), ("7", "/shop", "a"));
-    assert_eq!(read.payload, r#"{"n":1}"#);
-
     let plain = BasicProperties::default().with_message_id("8".into());
     let read = pass(plain.with_content_type("text/plain".into()), b"plain")
         .await

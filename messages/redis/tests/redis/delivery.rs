@@ -8,23 +8,17 @@ use tokio::time::{sleep, timeout};
 use unanimo_messages::{Message, Subscriber as _};
 use unanimo_messages_redis::{RedisPublisher, RedisSubscriber};
 
-use crate::guarantees;
 use crate::outcomes::publish;
 use crate::server::{SERVER, acknowledge, options, redelivering, run};
 use crate::support::{TIMEOUT, fresh_folder, message, receive};
+use crate::{guarantees, standby};
 
 #[tokio::test]
-async fn a_message_arrives_as_it_was_sent() {
+async fn a_message_is_stored_with_the_fields_of_the_binding() {
     let (topic, mut options) = ("whole", options(&SERVER.url()));
     options.confirm_timeout = Duration::MAX;
     let sent = guarantees::whole_message(topic);
-    let mut subscriber = RedisSubscriber::new(options.clone(), topic, "billing");
-    let publisher = RedisPublisher::new(options);
-    // Redis stores a duplicate, which the inbox detects by its id.
-    for _ in 0..2 {
-        publish(&publisher, &sent).await;
-        guarantees::a_message_arrives_as_it_was_sent(&sent, &mut subscriber).await;
-    }
+    publish(&RedisPublisher::new(options), &sent).await;
     let stored = format!("{:?}", run(&SERVER.url(), "XRANGE whole - +").await.unwrap());
     for field in [
         "ce-specversion",
@@ -37,16 +31,6 @@ async fn a_message_arrives_as_it_was_sent() {
     ] {
         assert!(stored.contains(field), "{field}: {stored}");
     }
-}
-
-#[tokio::test]
-async fn unacknowledged_messages_are_redelivered_before_later_ones() {
-    let (topic, options) = ("again", redelivering(&SERVER.url()));
-    let publisher = RedisPublisher::new(options.clone());
-    let subscribe = || RedisSubscriber::new(options.clone(), topic, "billing");
-    guarantees::unacknowledged_messages_are_redelivered_before_later_ones(topic, &publisher, subscribe).await;
-    let pending = run(&SERVER.url(), "XPENDING again billing").await.unwrap();
-    assert!(matches!(pending, Value::Array(parts) if parts[0] == Value::Int(0)));
 }
 
 #[tokio::test]
@@ -74,7 +58,7 @@ async fn one_process_reads_at_a_time() {
     let publisher = RedisPublisher::new(options.clone());
     let subscribe = || RedisSubscriber::new(options.clone(), topic, "billing");
     // One message stays unacknowledged, because Redis lets another process read as soon as this one has acknowledged everything.
-    guarantees::one_process_reads_at_a_time(topic, &publisher, subscribe, 1).await;
+    standby::one_process_reads_at_a_time(topic, &publisher, subscribe, 1).await;
 }
 
 /// A stall of the machine may delay one extension past its deadline, but not all ten.
@@ -98,14 +82,6 @@ async fn the_deadline_of_a_slow_handler_is_extended() {
         }
     }
     panic!("the deadline of each message passed while it was handled");
-}
-
-#[tokio::test]
-async fn a_dropped_receipt_causes_redelivery() {
-    let (topic, options) = ("dropped", redelivering(&SERVER.url()));
-    let subscriber = RedisSubscriber::new(options.clone(), topic, "billing");
-    let publisher = RedisPublisher::new(options);
-    guarantees::a_dropped_receipt_causes_redelivery(topic, &publisher, subscriber).await;
 }
 
 #[tokio::test]
@@ -180,32 +156,9 @@ async fn an_idle_subscriber_copies_no_messages() {
 }
 
 #[tokio::test]
-async fn further_headers_survive_and_other_producers_are_read() {
+async fn an_attribute_that_is_not_text_makes_a_message_unreadable() {
     let (url, topic) = (SERVER.url(), "conventions");
-    let sent = Message {
-        content_type: Some("text/plain; charset=utf-8".to_owned()),
-        headers: [("ce-tenant", "Zoë 100%"), ("data", "no payload")]
-            .map(|(name, value)| (name.to_owned(), value.to_owned()))
-            .into(),
-        ..message(topic, "a", 1)
-    };
     let mut subscriber = RedisSubscriber::new(options(&url), topic, "billing");
-    publish(&RedisPublisher::new(options(&url)), &sent).await;
-    guarantees::a_message_arrives_as_it_was_sent(&sent, &mut subscriber).await;
-
-    let event = r#"{"specversion":"1.0","id":"7","source":"erp","type":"Paid","data":2}"#;
-    run(
-        &url,
-        &format!("XADD {topic} * content-type application/cloudevents+json data {event}"),
-    )
-    .await
-    .unwrap();
-    let read = receive(&mut subscriber).await.message.unwrap();
-    assert_eq!(
-        (&*read.id, &*read.source, &*read.payload),
-        ("7", "erp", &b"2"[..])
-    );
-
     let binary = format!(
         "EVAL redis.call('XADD',KEYS[1],'*','ce-id','8','ce-source','erp','ce-type','Paid','ce-subject','\\255') 1 {topic}"
     );

@@ -202,40 +202,6 @@ async fn connection_and_permission_errors_name_the_remedy() {
     );
 }
 
-#[tokio::test]
-async fn an_unreadable_message_is_delivered_as_such() {
-    let (url, topic) = (SERVER.url(), "foreign");
-    let mut subscriber = RedisSubscriber::new(options(&url), topic, "billing");
-    run(&url, "XADD foreign 5-1 data hello").await.unwrap();
-    let delivery = receive(&mut subscriber).await;
-    let unreadable = delivery.message.unwrap_err();
-    assert_eq!((&*unreadable.id, &*unreadable.payload), ("5-1", &b"hello"[..]));
-    assert!(unreadable.reason.contains("no CloudEvent"), "{unreadable}");
-    acknowledge(&mut subscriber, delivery.receipt).await;
-    let publisher = RedisPublisher::new(options(&url));
-    publish(&publisher, &message(topic, "a", 2)).await;
-    assert_eq!(number(&receive(&mut subscriber).await), 2);
-}
-
-#[test]
-fn a_wrong_url_is_refused_at_the_start() {
-    for url in [
-        "",
-        "localhost",
-        "http://localhost",
-        "redis://",
-        "redis://localhost:x",
-        "redis://localhost/x",
-        "unix:///redis",
-    ] {
-        let refused = RedisPublisher::new(options(url)).check().unwrap_err();
-        assert!(refused.contains("write rediss://"), "{url}: {refused}");
-    }
-    RedisPublisher::new(options("redis://localhost/1"))
-        .check()
-        .unwrap();
-}
-
 /// What happens to the second of four messages while the subscriber handles the first.
 #[derive(Clone, Copy, PartialEq)]
 enum SecondMessage {

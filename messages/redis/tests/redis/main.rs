@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, missing_docs)]
 
+mod contract;
 mod delivery;
 mod failures;
 #[path = "../../../tests/brokers/guarantees.rs"]
@@ -15,9 +16,12 @@ mod orders;
 mod outcomes;
 #[path = "../../../tests/brokers/passwords.rs"]
 mod passwords;
-mod restarts;
 mod secrets;
 mod server;
 mod stalls;
+#[path = "../../../tests/brokers/standby.rs"]
+mod standby;
+#[path = "../../../tests/brokers/suite.rs"]
+mod suite;
 #[path = "../../../tests/brokers/support.rs"]
 mod support;

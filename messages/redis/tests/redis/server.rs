@@ -33,17 +33,22 @@ pub(crate) fn redelivering(url: &str) -> RedisOptions {
 
 /// Runs a command on the test's own connection.
 pub(crate) async fn run(url: &str, command: &str) -> Result<Value, RedisError> {
+    let mut words = command.split(' ');
+    let mut command = redis::cmd(words.next().unwrap());
+    for word in words {
+        command.arg(word);
+    }
+    execute(url, &command).await
+}
+
+/// As [`run`], for a command with spaces in its arguments.
+pub(crate) async fn execute(url: &str, command: &redis::Cmd) -> Result<Value, RedisError> {
     let config = AsyncConnectionConfig::new()
         .set_connection_timeout(Some(TIMEOUT))
         .set_response_timeout(Some(TIMEOUT));
     let client = redis::Client::open(url).unwrap();
     let connection = client.get_multiplexed_async_connection_with_config(&config);
     let mut connection = connection.await.unwrap();
-    let mut words = command.split(' ');
-    let mut command = redis::cmd(words.next().unwrap());
-    for word in words {
-        command.arg(word);
-    }
     command.query_async(&mut connection).await
 }
 

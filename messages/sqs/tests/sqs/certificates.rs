@@ -11,10 +11,9 @@ use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
 use unanimo_messages_sqs::{SqsOptions, SqsPublisher, SqsSubscriber};
 
-use crate::guarantees::a_message_arrives_as_it_was_sent;
 use crate::outcomes::{assert_failure, publish, refusal};
 use crate::server::{SERVER, client, create_queue};
-use crate::support::message;
+use crate::support::{message, receive};
 use crate::tls::acceptor;
 
 #[tokio::test]
@@ -32,7 +31,10 @@ async fn the_server_certificate_is_verified() {
     }
     let trusted = options("localhost", port, "root.crt");
     publish(&SqsPublisher::new(trusted.clone()), &sent).await;
-    a_message_arrives_as_it_was_sent(&sent, &mut SqsSubscriber::new(trusted, topic)).await;
+    assert_eq!(
+        receive(&mut SqsSubscriber::new(trusted, topic)).await.message,
+        Ok(sent)
+    );
 }
 
 /// Options whose client trusts a single issuer.

@@ -6,12 +6,11 @@ use unanimo_messages::{Publisher as _, Subscriber as _};
 use unanimo_messages_sqs::{SqsOptions, SqsPublisher, SqsSubscriber};
 
 use crate::guarantees;
-use crate::network::TcpProxy;
 use crate::server::{SERVER, attribute, client, create_queue, options, redelivering_after};
 use crate::support::{message, number, receive};
 
 #[tokio::test]
-async fn a_message_arrives_as_it_was_sent() {
+async fn a_message_is_stored_once_with_the_attributes_of_the_binding() {
     let (topic, address) = ("whole", SERVER.address());
     let url = create_queue(topic, &[]).await;
     let sent = guarantees::whole_message(topic);
@@ -35,18 +34,6 @@ async fn a_message_arrives_as_it_was_sent() {
     ] {
         assert_eq!(attributes[name].string_value(), Some(value), "{name}");
     }
-
-    let mut subscriber = SqsSubscriber::new(options(&address), topic);
-    guarantees::a_message_arrives_as_it_was_sent(&sent, &mut subscriber).await;
-}
-
-#[tokio::test]
-async fn unacknowledged_messages_are_redelivered_before_later_ones() {
-    let (topic, options) = ("again", redelivering_after(&SERVER.address(), 3));
-    create_queue(topic, &[]).await;
-    let publisher = SqsPublisher::new(options.clone());
-    let subscribe = || SqsSubscriber::new(options.clone(), topic);
-    guarantees::unacknowledged_messages_are_redelivered_before_later_ones(topic, &publisher, subscribe).await;
 }
 
 #[tokio::test]
@@ -101,33 +88,4 @@ async fn the_deadline_of_a_slow_handler_is_extended() {
         }
     }
     panic!("the deadline of each message passed while it was handled");
-}
-
-#[tokio::test]
-async fn a_dropped_receipt_causes_redelivery() {
-    let (topic, options) = ("dropped", redelivering_after(&SERVER.address(), 3));
-    create_queue(topic, &[]).await;
-    let subscriber = SqsSubscriber::new(options.clone(), topic);
-    let publisher = SqsPublisher::new(options);
-    guarantees::a_dropped_receipt_causes_redelivery(topic, &publisher, subscriber).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nothing_confirmed_is_lost_or_out_of_order_when_connections_are_cut() {
-    let topic = "cut";
-    create_queue(topic, &[]).await;
-    let network = TcpProxy::start(SERVER.address()).await;
-    let options = redelivering_after(&network.address, 1);
-    let publisher = SqsPublisher::new(options.clone());
-    let subscriber = SqsSubscriber::new(options, topic);
-    // A low number, because the server takes some milliseconds for each call.
-    let messages_per_key = 25;
-    guarantees::nothing_confirmed_is_lost_or_out_of_order(
-        messages_per_key,
-        topic,
-        publisher,
-        subscriber,
-        move || network.cut(),
-    )
-    .await;
 }

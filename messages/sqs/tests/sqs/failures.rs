@@ -17,7 +17,7 @@ use unanimo_messages_sqs::{SqsOptions, SqsPublisher, SqsSubscriber};
 
 use crate::outcomes::{assert_failure, publish_until, refusal, subscription_refusal};
 use crate::server::{SERVER, client, create_queue, options};
-use crate::support::{TIMEOUT, message, number, receive};
+use crate::support::{TIMEOUT, message, number};
 
 async fn refused_subscription(options: SqsOptions, topic: &str) -> (bool, String) {
     subscription_refusal(SqsSubscriber::new(options, topic)).await
@@ -95,7 +95,7 @@ async fn a_refusal_for_another_reason_suggests_no_smaller_message() {
     let publisher = SqsPublisher::new(options(&listener.local_addr().unwrap().to_string()));
     let message = message("picky", "a", 1);
     let error = r#"{"__type":"com.amazonaws.sqs#InvalidParameterValue","message":"Too many attributes."}"#;
-    let server = answer_calls(&listener, |request| match request.contains("GetQueueUrl") {
+    let server = answer_calls(&listener, |request| match request.contains("GetQueue") {
         true => ("200 OK", r#"{"QueueUrl":"picky.fifo"}"#),
         false => ("400 Bad Request", error),
     });
@@ -129,7 +129,10 @@ async fn a_rejected_receive_attempt_id_is_replaced() {
 }
 
 /// Answers each request with the status and the body that `reply` returns for it.
-async fn answer_calls(listener: &TcpListener, reply: impl Fn(&str) -> (&'static str, &'static str)) {
+pub(crate) async fn answer_calls(
+    listener: &TcpListener,
+    reply: impl Fn(&str) -> (&'static str, &'static str),
+) {
     loop {
         let (mut client, _) = listener.accept().await.unwrap();
         let mut request = Vec::new();
@@ -195,30 +198,6 @@ async fn a_subscription_times_out_if_its_client_does_not() {
         matches!(&error, SubscribeError::Unavailable { reason } if reason.contains("timed out after 30s")),
         "{error}"
     );
-}
-
-#[tokio::test]
-async fn an_unreadable_message_is_delivered_as_such() {
-    let (topic, address) = ("foreign", SERVER.address());
-    let url = create_queue(topic, &[]).await;
-    let send = client(&address).send_message().queue_url(url);
-    let sent = send
-        .message_body("hello")
-        .message_group_id("a")
-        .message_deduplication_id("1")
-        .send();
-    let id = sent.await.unwrap().message_id.unwrap();
-    let mut subscriber = SqsSubscriber::new(options(&address), topic);
-    let delivery = receive(&mut subscriber).await;
-    let unreadable = delivery.message.unwrap_err();
-    assert_eq!((unreadable.id, &*unreadable.payload), (id, &b"hello"[..]));
-    assert!(unreadable.reason.contains("has no id"), "{}", unreadable.reason);
-    subscriber.acknowledge(vec![delivery.receipt]).await.unwrap();
-    SqsPublisher::new(options(&address))
-        .publish(&message(topic, "a", 2))
-        .await
-        .unwrap();
-    assert_eq!(number(&receive(&mut subscriber).await), 2);
 }
 
 #[tokio::test]

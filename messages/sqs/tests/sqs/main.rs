@@ -4,20 +4,22 @@
 
 mod certificates;
 mod client;
+mod contract;
 mod delivery;
 mod failures;
+#[path = "../../../tests/brokers/guarantees.rs"]
+mod guarantees;
 mod keys;
+mod losses;
 #[path = "../../../tests/brokers/network.rs"]
 mod network;
 #[path = "../../../tests/brokers/outcomes.rs"]
 mod outcomes;
 #[path = "../../../tests/brokers/passwords.rs"]
 mod passwords;
-// Only some of these tests apply, because the others expect a single reading process, and the processes of a service share an SQS queue.
-#[allow(dead_code)]
-#[path = "../../../tests/brokers/guarantees.rs"]
-mod guarantees;
 mod server;
+#[path = "../../../tests/brokers/suite.rs"]
+mod suite;
 #[path = "../../../tests/brokers/support.rs"]
 mod support;
 #[path = "../../../tests/brokers/tls.rs"]

@@ -34,7 +34,8 @@ pub(crate) async fn create_queue(topic: &str, settings: &[(QueueAttributeName, &
     let create = client(&SERVER.address()).create_queue();
     let mut create = create
         .queue_name(format!("{topic}.fifo"))
-        .attributes(QueueAttributeName::FifoQueue, "true");
+        .attributes(QueueAttributeName::FifoQueue, "true")
+        .attributes(QueueAttributeName::MessageRetentionPeriod, "1209600");
     for (name, value) in settings {
         create = create.attributes(name.clone(), *value);
     }
