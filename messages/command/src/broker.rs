@@ -54,6 +54,9 @@ pub(crate) struct BrokerArguments {
     /// RabbitMQ's exchange. Without it, a message goes to the queue with the name of its topic.
     #[arg(long, value_name = "NAME")]
     exchange: Option<String>,
+    /// The JetStream domain of NATS's streams. It is needed to reach them through a leaf node.
+    #[arg(long, value_name = "NAME")]
+    domain: Option<String>,
 }
 
 /// A connection to one of the supported brokers.
@@ -96,6 +99,9 @@ impl BrokerArguments {
         if feature != "rabbitmq" && self.exchange.is_some() {
             return Err("--exchange requires a RabbitMQ URL".into());
         }
+        if feature != "nats" && self.domain.is_some() {
+            return Err("--domain requires a NATS URL".into());
+        }
         if feature == "sqs" && certificates.is_some() {
             return Err(
                 "--broker-certificates is not for SQS, which uses the operating system's CA certificates"
@@ -115,16 +121,13 @@ impl BrokerArguments {
                 Ok(Broker::Kafka(KafkaPublisher::new(options)))
             }
             #[cfg(feature = "nats")]
-            "nats" => {
-                let options = NatsOptions {
-                    password_file,
-                    certificates,
-                    allow_plain_text,
-                    ..NatsOptions::new(url)
-                };
-                options.check()?;
-                Ok(Broker::Nats(NatsPublisher::new(options)))
-            }
+            "nats" => Ok(Broker::Nats(NatsPublisher::new(NatsOptions {
+                password_file,
+                certificates,
+                allow_plain_text,
+                domain: self.domain,
+                ..NatsOptions::new(url)
+            }))),
             #[cfg(feature = "rabbitmq")]
             "rabbitmq" => Ok(Broker::RabbitMq(RabbitMqPublisher::new(RabbitMqOptions {
                 password_file,
@@ -133,16 +136,12 @@ impl BrokerArguments {
                 ..RabbitMqOptions::new(url)
             })?)),
             #[cfg(feature = "redis")]
-            "redis" => {
-                let options = RedisOptions {
-                    password_file,
-                    certificates,
-                    allow_plain_text,
-                    ..RedisOptions::new(url)
-                };
-                options.check()?;
-                Ok(Broker::Redis(RedisPublisher::new(options)))
-            }
+            "redis" => Ok(Broker::Redis(RedisPublisher::new(RedisOptions {
+                password_file,
+                certificates,
+                allow_plain_text,
+                ..RedisOptions::new(url)
+            }))),
             #[cfg(feature = "sqs")]
             "sqs" => Ok(Broker::Sqs(SqsPublisher::new(SqsOptions {
                 allow_plain_text,

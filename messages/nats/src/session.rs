@@ -178,7 +178,7 @@ impl NatsOptions {
     /// # Errors
     ///
     /// The URL is malformed, or has a damaged NKey.
-    pub fn check(&self) -> Result<(), Failure> {
+    pub(crate) fn check(&self) -> Result<(), Failure> {
         let servers = parse_servers(&self.url)?;
         match self.password_file {
             Some(_) => Ok(()),

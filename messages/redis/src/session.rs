@@ -114,7 +114,7 @@ impl RedisOptions {
     /// # Errors
     ///
     /// The URL is malformed; or plain text would leave this machine, and is not allowed.
-    pub fn check(&self) -> Result<(), Failure> {
+    pub(crate) fn check(&self) -> Result<(), Failure> {
         self.target().map(drop)
     }
 

@@ -47,6 +47,18 @@ async fn errors_name_the_remedy_and_no_password() {
             "requires a RabbitMQ URL",
         ),
         (
+            &unreachable,
+            "relay --source shop --broker redis://localhost --domain a",
+            1,
+            "requires a NATS URL",
+        ),
+        (
+            &unreachable,
+            "relay --source shop --broker nats://ann:hidden@localhost:x",
+            1,
+            "write tls://",
+        ),
+        (
             "mariadb://ann:hidden@db/shop",
             "relay --source shop --broker nats://db --follow-log",
             1,
