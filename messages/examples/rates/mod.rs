@@ -1,12 +1,15 @@
 //! Measures a relay on a private PostgreSQL server, first with polling and then with logical replication (`follow_log`): the overhead of a
 //! message for the transaction that writes it, the delay from the commit to the broker's confirmation, throughput and memory use while
-//! draining a backlog, and the query rate of an idle relay.
+//! draining a backlog, and the query rate of an idle relay. With `--loads` it measures the delay, and a relay and a consumer with messages
+//! of different sizes and keys.
 
+mod loads;
 mod quartiles;
 mod writers;
 
 use std::collections::HashMap;
 use std::fs;
+use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -15,14 +18,14 @@ use local_processes::PostgresServer;
 use serde_json::json;
 use tokio::time::sleep;
 use tokio_postgres::{Client, NoTls};
-use unanimo_messages::{BoxError, Message, Outbox, PublishError, Publisher, Relay, RelayOptions};
+use unanimo_messages::{BoxError, Message, Outbox, PublishError, Publisher, Relay, RelayOptions, Subscriber};
 
 use writers::{Mode, Turn, Writers};
 
-/// The topic of all messages.
-pub(crate) const TOPIC: &str = "accounts";
+/// The topic of the messages that are not part of a load.
+const TOPIC: &str = "accounts";
 
-const USAGE: &str = "usage: [SECONDS [BACKLOG]] [--json]";
+const USAGE: &str = "usage: [SECONDS [BACKLOG]] [--loads] [--json]";
 
 /// The kind of the messages whose delay is measured.
 const TIMED: &str = "Timed";
@@ -32,10 +35,13 @@ const ACCOUNTS: u64 = 10_000;
 /// The prefix of the relay's statements in the server's log.
 const RELAY_STATEMENT: &str = "unanimo-relay LOG:";
 
+const IS_STREAMING: &str = "select exists (select from pg_stat_replication where state = 'streaming')";
+
 /// The arguments of the command line.
 pub(crate) struct Options {
     seconds: f64,
     backlog: u64,
+    loads: bool,
     json: bool,
 }
 
@@ -44,24 +50,32 @@ impl Options {
         let arguments = std::env::args().skip(1);
         let (flags, numbers): (Vec<String>, Vec<String>) =
             arguments.partition(|argument| argument.starts_with('-'));
-        if flags.iter().any(|flag| flag != "--json") || numbers.len() > 2 {
+        if flags.iter().any(|flag| flag != "--json" && flag != "--loads") || numbers.len() > 2 {
             return Err(USAGE.into());
         }
+        let has = |name: &str| flags.iter().any(|flag| flag == name);
+        let loads = has("--loads");
         Ok(Self {
-            seconds: numbers.first().map_or(Ok(3.0), |number| number.parse())?,
-            backlog: numbers.get(1).map_or(Ok(100_000), |number| number.parse())?,
-            json: !flags.is_empty(),
+            seconds: numbers
+                .first()
+                .map_or(Ok(if loads { 2.0 } else { 3.0 }), |number| number.parse())?,
+            backlog: numbers
+                .get(1)
+                .map_or(Ok(if loads { 50_000 } else { 100_000 }), |number| number.parse())?,
+            loads,
+            json: has("--json"),
         })
     }
 }
 
 /// Measures a relay with this broker, and prints the results. With `--json` the first line has the parameters, and the last line has all
-/// results. `connect` is called once for polling and once for logical replication; it must empty the broker's queue if the queue's length
-/// affects the rate.
-pub(crate) async fn measure<P: Publisher>(
+/// results. `connect` creates a topic if it is missing, and empties it if its length affects the rate. A subscriber starts at the first
+/// message.
+pub(crate) async fn measure<P: Publisher, S: Subscriber>(
     broker: &str,
     options: &Options,
-    connect: impl AsyncFn() -> Result<P, BoxError>,
+    connect: impl AsyncFn(&str) -> Result<P, BoxError>,
+    subscribe: impl Fn(&str) -> Result<S, BoxError>,
 ) -> Result<(), BoxError> {
     if options.json {
         let Options { seconds, backlog, .. } = options;
@@ -70,8 +84,11 @@ pub(crate) async fn measure<P: Publisher>(
             json!({ "broker": broker, "seconds": seconds, "backlog": backlog })
         );
     }
-    let polling = measure_source(options, false, connect().await?).await?;
-    let log = measure_source(options, true, connect().await?).await?;
+    if options.loads {
+        return loads::measure(options, connect, subscribe).await;
+    }
+    let polling = measure_source(options, false, connect(TOPIC).await?).await?;
+    let log = measure_source(options, true, connect(TOPIC).await?).await?;
     if options.json {
         println!("{}", json!({ "polling": polling, "log": log }));
     }
@@ -88,41 +105,22 @@ async fn measure_source<P: Publisher>(
         false => ("polling", "replica"),
     };
     println!("{source}:");
-    let folder = std::env::temp_dir().join(format!("unanimo-rates-{source}-{}", std::process::id()));
-    let settings = [("wal_level", level), ("log_line_prefix", "%a ")];
-    let start = move || PostgresServer::start(&folder, &settings);
-    let server = tokio::task::spawn_blocking(start).await??;
+    let (server, sql) = start_database(source, level).await?;
     let url = server.url("postgres");
-    let mut sql = connect(&url).await?;
-    let accounts = format!(
-        "create table accounts (id bigint primary key, balance bigint not null); \
-         insert into accounts select id, 0 from generate_series(0, {ACCOUNTS} - 1) id"
-    );
-    sql.batch_execute(&accounts).await?;
-    Outbox::create_tables(&mut sql).await?;
     let duration = Duration::try_from_secs_f64(options.seconds)?;
     let writers = writers::compare(&url, duration).await?;
 
     sql.batch_execute("truncate unanimo_outbox").await?;
-    let confirmed = Arc::new(Confirmations::default());
-    let publisher = RecordingPublisher {
-        publisher,
-        confirmed: Arc::clone(&confirmed),
-    };
+    let publisher = RecordingPublisher::new(publisher);
+    let confirmed = Arc::clone(&publisher.confirmed);
     let mut relay = RelayOptions::new(&url, "rates");
     relay.follow_log = follow_log;
-    // Resets the process's peak of resident memory, if the system allows it.
-    let _ = fs::write("/proc/self/clear_refs", "5");
-    let before = memory("VmRSS:");
+    let before = reset_peak();
     // Logical replication does not stream messages that were committed before the relay's start. So with `follow_log` the backlog is
     // written after the start, and the measured time includes the writes.
     let (relay, begun) = if follow_log {
         let relay = Relay::start(relay, publisher).await?;
-        wait_until(
-            &sql,
-            "select exists (select from pg_stat_replication where state = 'streaming')",
-        )
-        .await?;
+        wait_until(&sql, IS_STREAMING).await?;
         let begun = Instant::now();
         fill(&sql, options.backlog).await?;
         (relay, begun)
@@ -143,6 +141,22 @@ async fn measure_source<P: Publisher>(
     let idle = measure_idle(&server, &sql, duration).await?;
     relay.stop().await;
     Ok(json!({ "writers": writers, "backlog": backlog, "delays": delays, "idle_queries": idle }))
+}
+
+/// Starts a server with this `wal_level`, and creates the accounts and the outbox.
+async fn start_database(name: &str, level: &'static str) -> Result<(PostgresServer, Client), BoxError> {
+    let folder = std::env::temp_dir().join(format!("unanimo-rates-{name}-{}", std::process::id()));
+    let settings = [("wal_level", level), ("log_line_prefix", "%a ")];
+    let start = move || PostgresServer::start(&folder, &settings);
+    let server = tokio::task::spawn_blocking(start).await??;
+    let mut sql = connect(&server.url("postgres")).await?;
+    let accounts = format!(
+        "create table accounts (id bigint primary key, balance bigint not null); \
+         insert into accounts select id, 0 from generate_series(0, {ACCOUNTS} - 1) id"
+    );
+    sql.batch_execute(&accounts).await?;
+    Outbox::create_tables(&mut sql).await?;
+    Ok((server, sql))
 }
 
 /// Measures the queries per second of an idle relay, by counting them in the server's log. The server's statistics are unsuitable: they
@@ -207,32 +221,36 @@ async fn measure_delays(
         }
         let times = confirmed.times().clone();
         let delay = |(number, committed): &(u64, Instant)| {
-            Some(times.get(number)?.saturating_duration_since(*committed))
+            Some(times.get(number)?.end.saturating_duration_since(*committed))
         };
-        let mut delays: Vec<Duration> = commits.iter().filter_map(delay).collect();
-        delays.sort_unstable();
-        let at = |percent: usize| {
-            let delay = delays.get(delays.len() * percent / 100);
-            delay.copied().unwrap_or_default().as_secs_f64() * 1000.0
-        };
-        let (median, p99) = (at(50), at(99));
+        let delays: Vec<Duration> = commits.iter().filter_map(delay).collect();
+        let (median, p99) = (percentile(delays.clone(), 50), percentile(delays, 99));
+        let publish = percentile(times.values().map(|call| call.end - call.start).collect(), 50);
         println!(
-            "  {rate:.0} messages a second: confirmed {median:.1} ms after the commit, the 99th percentile {p99:.1} ms"
+            "  {rate:.0} messages a second: confirmed {median:.1} ms after the commit ({publish:.1} ms after the publish), the 99th \
+             percentile {p99:.1} ms"
         );
-        figures.push(json!({ "clients": clients, "rate": rate, "p50_ms": median, "p99_ms": p99 }));
+        figures.push(json!({ "clients": clients, "rate": rate, "p50_ms": median, "p99_ms": p99, "publish_p50_ms": publish }));
     }
     Ok(figures)
+}
+
+/// In milliseconds.
+fn percentile(mut delays: Vec<Duration>, percent: usize) -> f64 {
+    delays.sort_unstable();
+    let delay = delays.get(delays.len() * percent / 100);
+    delay.copied().unwrap_or_default().as_secs_f64() * 1000.0
 }
 
 #[derive(Default)]
 struct Confirmations {
     count: AtomicU64,
-    /// The confirmation times of the messages whose delay is measured, by number.
-    times: Mutex<HashMap<u64, Instant>>,
+    /// From the publish to the confirmation of each message whose delay is measured, by number.
+    times: Mutex<HashMap<u64, Range<Instant>>>,
 }
 
 impl Confirmations {
-    fn times(&self) -> MutexGuard<'_, HashMap<u64, Instant>> {
+    fn times(&self) -> MutexGuard<'_, HashMap<u64, Range<Instant>>> {
         self.times.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -243,15 +261,25 @@ struct RecordingPublisher<P> {
     confirmed: Arc<Confirmations>,
 }
 
+impl<P> RecordingPublisher<P> {
+    fn new(publisher: P) -> Self {
+        Self {
+            publisher,
+            confirmed: Arc::default(),
+        }
+    }
+}
+
 impl<P: Publisher> Publisher for RecordingPublisher<P> {
     async fn publish(&self, message: &Message) -> Result<(), PublishError> {
+        let begun = Instant::now();
         self.publisher.publish(message).await?;
         self.confirmed.count.fetch_add(1, Ordering::Relaxed);
         if message.kind == TIMED
             && let Some(number) = message.payload.first_chunk()
         {
             let number = u64::from_be_bytes(*number);
-            self.confirmed.times().insert(number, Instant::now());
+            self.confirmed.times().insert(number, begun..Instant::now());
         }
         Ok(())
     }
@@ -261,6 +289,12 @@ async fn connect(url: &str) -> Result<Client, BoxError> {
     let (client, connection) = tokio_postgres::connect(url, NoTls).await?;
     tokio::spawn(connection);
     Ok(client)
+}
+
+/// Resets the process's peak of resident memory, if the system allows it. Returns the current value in MiB.
+fn reset_peak() -> u64 {
+    let _ = fs::write("/proc/self/clear_refs", "5");
+    memory("VmRSS:")
 }
 
 /// The value of a line in `/proc/self/status`, in MiB.

@@ -1,5 +1,5 @@
 //! Measures how fast a relay sends an outbox to a local NATS server: `cargo run --release -p unanimo-messages-nats --example
-//! nats_rates -- [SECONDS [BACKLOG]] [--json]`
+//! nats_rates -- [SECONDS [BACKLOG]] [--loads] [--json]`
 
 #[path = "../../examples/rates/mod.rs"]
 mod rates;
@@ -7,19 +7,24 @@ mod rates;
 use async_nats::jetstream::stream::Config;
 use local_processes::NatsServer;
 use unanimo_messages::BoxError;
-use unanimo_messages_nats::{NatsOptions, NatsPublisher};
+use unanimo_messages_nats::{NatsOptions, NatsPublisher, NatsSubscriber, Start};
 
 #[tokio::main]
 async fn main() -> Result<(), BoxError> {
     let options = rates::Options::parse()?;
     let folder = std::env::temp_dir().join(format!("unanimo-relay-rates-{}", std::process::id()));
     let server = NatsServer::start(&folder, &[])?;
-    let client = async_nats::connect(server.url()).await?;
-    let stream = Config {
-        name: rates::TOPIC.to_owned(),
-        ..Config::default()
+    let jetstream = async_nats::jetstream::new(async_nats::connect(server.url()).await?);
+    let mut nats = NatsOptions::new(server.url());
+    nats.start = Some(Start::First);
+    let connect = async |topic: &str| -> Result<_, BoxError> {
+        let stream = Config {
+            name: topic.to_owned(),
+            ..Config::default()
+        };
+        jetstream.get_or_create_stream(stream).await?;
+        Ok(NatsPublisher::new(nats.clone()))
     };
-    async_nats::jetstream::new(client).create_stream(stream).await?;
-    let connect = async || Ok(NatsPublisher::new(NatsOptions::new(server.url())));
-    rates::measure("NATS", &options, connect).await
+    let subscribe = |topic: &str| Ok(NatsSubscriber::new(nats.clone(), topic, "rates"));
+    rates::measure("NATS", &options, connect, subscribe).await
 }

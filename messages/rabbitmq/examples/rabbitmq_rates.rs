@@ -1,15 +1,14 @@
 //! Measures how fast a relay sends an outbox to a local RabbitMQ server: `cargo run --release -p unanimo-messages-rabbitmq
-//! --example rabbitmq_rates -- [SECONDS [BACKLOG]] [--json]`
+//! --example rabbitmq_rates -- [SECONDS [BACKLOG]] [--loads] [--json]`
 
 #[path = "../../examples/rates/mod.rs"]
 mod rates;
 
-use lapin::options::{QueueDeclareOptions, QueuePurgeOptions};
-use lapin::types::FieldTable;
+use lapin::options::QueuePurgeOptions;
 use lapin::{Connection, ConnectionProperties};
 use local_processes::RabbitMqServer;
-use unanimo_messages::BoxError;
-use unanimo_messages_rabbitmq::{RabbitMqOptions, RabbitMqPublisher};
+use unanimo_messages::{BoxError, Message, Publisher as _};
+use unanimo_messages_rabbitmq::{RabbitMqOptions, RabbitMqPublisher, RabbitMqSubscriber};
 
 #[tokio::main]
 async fn main() -> Result<(), BoxError> {
@@ -17,17 +16,23 @@ async fn main() -> Result<(), BoxError> {
     let folder = std::env::temp_dir().join(format!("unanimo-relay-rates-{}", std::process::id()));
     let server = RabbitMqServer::start(&folder)?;
     let connection = Connection::connect(&server.url(), ConnectionProperties::default()).await?;
-    let channel = connection.create_channel().await?;
-    let queue = QueueDeclareOptions::durable();
-    channel
-        .queue_declare(rates::TOPIC.into(), queue, FieldTable::default())
-        .await?;
-    let connect = async || -> Result<_, BoxError> {
+    let rabbitmq = RabbitMqOptions::new(server.url());
+    let connect = async |topic: &str| -> Result<_, BoxError> {
+        // The first message has the library declare the queue.
+        let (publisher, first) = (
+            RabbitMqPublisher::new(rabbitmq.clone())?,
+            Message {
+                topic: topic.to_owned(),
+                ..Message::default()
+            },
+        );
+        publisher.publish(&first).await?;
+        let channel = connection.create_channel().await?;
         channel
-            .queue_purge(rates::TOPIC.into(), QueuePurgeOptions::default())
+            .queue_purge(topic.into(), QueuePurgeOptions::default())
             .await?;
-        let options = RabbitMqOptions::new(server.url());
-        Ok(RabbitMqPublisher::new(options)?)
+        Ok(publisher)
     };
-    rates::measure("RabbitMQ", &options, connect).await
+    let subscribe = |topic: &str| Ok(RabbitMqSubscriber::new(rabbitmq.clone(), topic)?);
+    rates::measure("RabbitMQ", &options, connect, subscribe).await
 }

@@ -1,18 +1,21 @@
 //! Measures how fast a relay sends an outbox to a local Redis server, which fsyncs each message before it confirms:
-//! `cargo run --release -p unanimo-messages-redis --example redis_rates -- [SECONDS [BACKLOG]] [--json]`
+//! `cargo run --release -p unanimo-messages-redis --example redis_rates -- [SECONDS [BACKLOG]] [--loads] [--json]`
 
 #[path = "../../examples/rates/mod.rs"]
 mod rates;
 
 use local_processes::RedisServer;
 use unanimo_messages::BoxError;
-use unanimo_messages_redis::{RedisOptions, RedisPublisher};
+use unanimo_messages_redis::{RedisOptions, RedisPublisher, RedisSubscriber, Start};
 
 #[tokio::main]
 async fn main() -> Result<(), BoxError> {
     let options = rates::Options::parse()?;
     let folder = std::env::temp_dir().join(format!("unanimo-relay-rates-{}", std::process::id()));
     let server = RedisServer::start(&folder, &[])?;
-    let connect = async || Ok(RedisPublisher::new(RedisOptions::new(server.url())));
-    rates::measure("Redis", &options, connect).await
+    let mut redis = RedisOptions::new(server.url());
+    redis.start = Some(Start::First);
+    let connect = async |_: &str| Ok(RedisPublisher::new(redis.clone()));
+    let subscribe = |topic: &str| Ok(RedisSubscriber::new(redis.clone(), topic, "rates"));
+    rates::measure("Redis", &options, connect, subscribe).await
 }
