@@ -66,7 +66,8 @@ impl MariaDbOutbox {
         }
         let find = format!(
             "select position, id, aggregatetype, aggregateid, type, payload, cast(unix_timestamp(time) * 1000000 as unsigned), \
-             trace_parent, transaction, content_type, headers from unanimo_outbox {HEADER_COLUMNS} where position in ({}) order by position",
+             trace_parent, transaction, content_type, headers from unanimo_outbox {HEADER_COLUMNS} \
+             where position in ({}) order by position",
             list(positions)
         );
         type Columns = (

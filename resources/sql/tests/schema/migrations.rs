@@ -34,7 +34,8 @@ async fn upgrade_by_hand(world: &mut World, dialect: Dialect) {
 }
 
 fn all_versions(dialect: Dialect) -> Vec<&'static str> {
-    let all = "bindings 1,branches 1,consumer 1,consumer 2,holds 1,http 1,journal 1,journal 2,outbox 1,outbox 2,outbox 3,reservations 1,sagas 1";
+    let all = "bindings 1,branches 1,consumer 1,consumer 2,holds 1,http 1,journal 1,journal 2,\
+               outbox 1,outbox 2,outbox 3,reservations 1,sagas 1";
     let applies = |one: &&str| dialect == Dialect::Postgres || !["journal 2", "reservations 1"].contains(one);
     all.split(',').filter(applies).collect()
 }
