@@ -2,6 +2,8 @@
 #   docker build --file deploy/image/Dockerfile --tag unanimo:0.1.0 .
 
 FROM rust:1.95.0-slim-bookworm AS build
+# For librdkafka, the client of Kafka.
+RUN apt-get update && apt-get install --yes --no-install-recommends g++ libssl-dev make pkg-config zlib1g-dev
 WORKDIR /source
 COPY . .
 # For `unanimo --version`, because the repository is not copied: --build-arg UNANIMO_COMMIT=$(git rev-parse HEAD)
@@ -12,6 +14,7 @@ RUN --mount=type=cache,target=/usr/local/cargo/registry --mount=type=cache,targe
     && install -D --target-directory=/programs target/production/unanimo target/production/unanimo-messages
 
 FROM debian:12.12-slim
+RUN apt-get update && apt-get install --yes --no-install-recommends libssl3 && rm -r /var/lib/apt/lists
 # A new volume takes the owner of the folder on which it is mounted.
 RUN groupadd --gid 10001 unanimo \
     && useradd --uid 10001 --gid 10001 --home-dir /var/lib/unanimo --no-create-home --shell /usr/sbin/nologin unanimo \

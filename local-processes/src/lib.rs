@@ -37,7 +37,6 @@ pub use ports::{NoFreePorts, PortBlock};
 pub use process_tree::children_of;
 pub use processes::Processes;
 pub use servers::debezium::DebeziumServer;
-pub use servers::kafka::KafkaServer;
 pub use servers::kafka_broker::{KafkaBroker, KafkaListener};
 pub use servers::mariadb::{Flavor, MariaDbServer};
 pub use servers::nats::NatsServer;

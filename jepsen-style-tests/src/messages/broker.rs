@@ -7,12 +7,10 @@ use async_nats::jetstream;
 use async_nats::jetstream::stream;
 use aws_sdk_sqs::types::QueueAttributeName;
 use clap::ValueEnum;
-use krafka::Kafka;
-use krafka::admin::{CreateTopicsOptions, NewTopic};
 use lapin::options::QueueDeclareOptions;
 use lapin::types::{AMQPValue, FieldTable};
 use lapin::{Connection, ConnectionProperties};
-use local_processes::{KafkaServer, NatsServer, RabbitMqServer, RedisServer, ServerError, SqsServer};
+use local_processes::{KafkaBroker, NatsServer, RabbitMqServer, RedisServer, ServerError, SqsServer};
 use serde::{Deserialize, Serialize};
 use unanimo_messages::{BoxError, Relay, RelayOptions};
 use unanimo_messages_kafka::{KafkaOptions, KafkaPublisher};
@@ -23,6 +21,9 @@ use unanimo_messages_sqs::{SqsOptions, SqsPublisher};
 
 use super::servers::Server;
 
+#[allow(clippy::unwrap_used)]
+#[path = "../../../messages/kafka/tests/kafka/admin.rs"]
+mod kafka;
 #[path = "../../../messages/sqs/tests/sqs/client.rs"]
 mod sqs;
 
@@ -34,6 +35,15 @@ pub(super) const SHIPMENTS: &str = "shipments";
 /// Partitions per Kafka topic: enough for both consumers.
 const PARTITIONS: i32 = 8;
 
+/// Settings with which a killed Kafka broker, and its groups, return before the next kills.
+const KAFKA: [(&str, &str); 5] = [
+    ("broker.heartbeat.interval.ms", "500"),
+    ("broker.session.timeout.ms", "3000"),
+    ("group.initial.rebalance.delay.ms", "0"),
+    ("group.min.session.timeout.ms", "5000"),
+    ("offsets.topic.num.partitions", "2"),
+];
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum Broker {
@@ -42,9 +52,9 @@ pub(super) enum Broker {
     Nats,
     /// With `appendfsync always`.
     Redis,
-    /// noida-db, which keeps its messages in memory.
+    /// Apache Kafka, as a single node.
     Kafka,
-    /// MiniStack, which keeps its messages in memory, too.
+    /// MiniStack, which keeps its messages in memory.
     Sqs,
 }
 
@@ -69,7 +79,7 @@ impl Broker {
                 (Server::Redis(server), url)
             }
             Self::Kafka => {
-                let server = KafkaServer::start(folder, programs)?;
+                let server = KafkaBroker::start(folder, &KAFKA)?;
                 let address = server.address();
                 (Server::Kafka(server), address)
             }
@@ -110,11 +120,8 @@ impl Broker {
             // Redis creates a stream when its first message arrives.
             Self::Redis => {}
             Self::Kafka => {
-                let admin = Kafka::builder(url).connect().await?.admin();
                 for topic in topics {
-                    let topic = NewTopic::new(topic, PARTITIONS, 1)?;
-                    let created = admin.create_topics([topic], CreateTopicsOptions::default());
-                    created.await?.into_values().collect::<Result<(), _>>()?;
+                    kafka::create_topic(url, topic, PARTITIONS, 1, &[]).await;
                 }
             }
             Self::Sqs => {

@@ -131,6 +131,8 @@ pub(super) async fn run(setup: &Setup, consumer: Role, database: PostgresConnect
         }
         Broker::Kafka => {
             let mut options = KafkaOptions::new(url);
+            // The same redelivery timeout as for the other brokers.
+            options.redeliver_after = std::time::Duration::from_secs(5);
             options.start = Some(Start::First);
             let topic = |topic, consumer| {
                 let offsets = Inbox::new(consumer).offsets(shop.database.clone());

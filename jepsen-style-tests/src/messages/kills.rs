@@ -13,7 +13,6 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until};
 use unanimo_messages::BoxError;
 
-use super::broker::Broker;
 use super::servers::SharedServer;
 use super::setup::Role;
 use super::world::World;
@@ -39,20 +38,13 @@ pub(super) enum Victim {
 }
 
 impl Victim {
-    const ALL: [Self; 5] = [
+    pub(super) const ALL: [Self; 5] = [
         Self::Database,
         Self::Broker,
         Self::Relay,
         Self::Consumer,
         Self::Leader,
     ];
-
-    /// The victims of a run with this broker. Kafka runs kill no consumer, because the test server never expires a dead consumer and so
-    /// would never reassign its partitions.
-    pub(super) fn of(broker: Broker) -> Vec<Self> {
-        let can_die = |victim: &Self| broker != Broker::Kafka || *victim != Self::Consumer;
-        Self::ALL.into_iter().filter(can_die).collect()
-    }
 }
 
 impl fmt::Display for Victim {
@@ -76,7 +68,7 @@ impl World {
         until: Instant,
         mut random: StdRng,
     ) -> Result<BTreeMap<Victim, u64>, BoxError> {
-        let (mut victims, mut kills) = (Victim::of(self.setup.broker), BTreeMap::new());
+        let (mut victims, mut kills) = (Victim::ALL, BTreeMap::new());
         let mut restarts = JoinSet::new();
         let mut next = Instant::now() + every;
         for turn in 0.. {

@@ -42,7 +42,7 @@ impl Report {
 
     /// The victims that were never killed, because the run was too short.
     fn never_killed(&self) -> Vec<String> {
-        let all = Victim::of(self.broker).into_iter();
+        let all = Victim::ALL.into_iter();
         let never_killed = all.filter(|victim| !self.kills.contains_key(victim));
         never_killed.map(|victim| victim.to_string()).collect()
     }
@@ -123,10 +123,7 @@ mod tests {
             seed: 1,
             with_inbox,
             audit,
-            kills: Victim::of(Broker::Nats)
-                .into_iter()
-                .map(|victim| (victim, 2))
-                .collect(),
+            kills: Victim::ALL.into_iter().map(|victim| (victim, 2)).collect(),
         }
     }
 
@@ -159,10 +156,5 @@ mod tests {
         report.kills.remove(&Victim::Consumer);
         assert!(!report.holds());
         assert!(report.to_string().ends_with("too short: consumer"), "{report}");
-        // Kafka's test server never expires a dead consumer, so Kafka runs kill no consumer.
-        report.broker = Broker::Kafka;
-        assert!(report.holds());
-        report.kills.clear();
-        assert!(!report.holds());
     }
 }

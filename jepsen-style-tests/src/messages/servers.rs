@@ -6,7 +6,7 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use local_processes::{
-    KafkaServer, NatsServer, PostgresServer, RabbitMqServer, RedisServer, ServerError, SqsServer,
+    KafkaBroker, NatsServer, PostgresServer, RabbitMqServer, RedisServer, ServerError, SqsServer,
 };
 use unanimo_messages::{BoxError, Database as _, PostgresConnection, PostgresConnector};
 
@@ -16,7 +16,7 @@ pub(super) enum Server {
     RabbitMq(RabbitMqServer),
     Nats(NatsServer),
     Redis(RedisServer),
-    Kafka(KafkaServer),
+    Kafka(KafkaBroker),
     Sqs(SqsServer),
 }
 

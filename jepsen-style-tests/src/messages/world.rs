@@ -99,7 +99,7 @@ impl World {
         let setup = Setup {
             broker: kind,
             broker_url: match &network {
-                Some(network) => network.address().to_owned(),
+                Some(network) => network.address.clone(),
                 None => broker_url,
             },
             shop: service(SHOP)?,

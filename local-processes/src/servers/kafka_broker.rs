@@ -54,6 +54,8 @@ pub type KafkaBroker = Server<ApacheKafka>;
 pub struct ApacheKafka {
     pub(super) jars: PathBuf,
     listeners: Vec<KafkaListener>,
+    /// The id of the cluster that this broker joins. None if it is its own controller.
+    joins: Option<String>,
 }
 
 /// The security protocol of a further listener.
@@ -125,6 +127,7 @@ impl KafkaBroker {
         let product = ApacheKafka {
             jars: jars_of(&ARTIFACTS)?,
             listeners: Vec::new(),
+            joins: None,
         };
         let mut server = Self::in_new_folder(folder, product)?;
         let controller = server.ports().address(CONTROLLER);
@@ -136,6 +139,26 @@ impl KafkaBroker {
         ]);
         server.set(properties);
         Ok(server)
+    }
+
+    /// Starts a further broker of this node's cluster, in a folder that must not exist. This node has the id 1.
+    pub fn start_peer(&self, folder: &Path, id: u16) -> Result<Self, ServerError> {
+        let mut peer = Self::create(
+            folder,
+            &[("process.roles", "broker"), ("node.id", &id.to_string())],
+        )?;
+        let listener = format!("PLAINTEXT://{}", peer.address());
+        peer.set(&[
+            (
+                "controller.quorum.bootstrap.servers",
+                &self.ports().address(CONTROLLER),
+            ),
+            ("listeners", &listener),
+            ("advertised.listeners", &listener),
+        ]);
+        peer.product.joins = Some(self.cluster_id());
+        peer.restart()?;
+        Ok(peer)
     }
 
     /// Adds a listener, which opens at the next start, and returns its address.
@@ -234,18 +257,20 @@ impl KafkaBroker {
         )
     }
 
-    fn format_storage(&self) -> Result<(), ServerError> {
+    fn cluster_id(&self) -> String {
         // A cluster id is any 16 bytes in Base64. No two brokers that exist at the same time have the same port.
-        let cluster = format!("unanimo-cluster-{:05}A", self.port());
+        let own = || format!("unanimo-cluster-{:05}A", self.port());
+        self.product.joins.clone().unwrap_or_else(own)
+    }
+
+    fn format_storage(&self) -> Result<(), ServerError> {
+        let cluster = self.cluster_id();
         let mut command = java(&self.product.jars, "warn", "kafka.tools.StorageTool");
-        command.args([
-            "format",
-            "--standalone",
-            "--config",
-            CONFIGURATION,
-            "--cluster-id",
-            &cluster,
-        ]);
+        command.args(["format", "--config", CONFIGURATION, "--cluster-id", &cluster]);
+        if self.product.joins.is_some() {
+            return run("kafka-storage", command.current_dir(self.folder()));
+        }
+        command.arg("--standalone");
         for mechanism in ["SCRAM-SHA-256", "SCRAM-SHA-512"] {
             let user = format!("{mechanism}=[name={},password={}]", Self::USER, Self::PASSWORD);
             command.args(["--add-scram", &user]);

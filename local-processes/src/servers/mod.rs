@@ -2,7 +2,6 @@
 
 pub(crate) mod debezium;
 mod java;
-pub(crate) mod kafka;
 pub(crate) mod kafka_broker;
 pub(crate) mod mariadb;
 pub(crate) mod nats;

@@ -36,14 +36,18 @@ pub(crate) struct BrokerArguments {
     /// kafka; the second of each pair is unencrypted. If the URL contains a password, put it in the environment variable UNANIMO_BROKER
     /// instead.
     ///
-    /// Kafka's URL may name several brokers, HOST:PORT,HOST:PORT, and end in ?sasl.mechanism=PLAIN or SCRAM-SHA-256. The URL for SQS is
-    /// sqs://REGION, and the credentials come from the same sources as for AWS's own tools, such as AWS_ACCESS_KEY_ID and
+    /// Kafka's URL may name several brokers, HOST:PORT,HOST:PORT, and end in ?sasl.mechanism=PLAIN, SCRAM-SHA-256 or OAUTHBEARER. The URL
+    /// for SQS is sqs://REGION, and the credentials come from the same sources as for AWS's own tools, such as AWS_ACCESS_KEY_ID and
     /// AWS_SECRET_ACCESS_KEY. Profiles with SSO, aws login or credential_process are not supported.
     #[arg(long, value_name = "URL")]
     broker: Option<String>,
     /// A file with the broker's password; for SQS it contains ACCESS_KEY_ID:SECRET_ACCESS_KEY. It is read for each connection.
     #[arg(long, value_name = "FILE")]
     broker_password_file: Option<PathBuf>,
+    /// A shell command that prints a token for Kafka's OAUTHBEARER, or an OAuth server's answer with access_token and expires_in. It runs
+    /// again before the token expires, and twice a minute for a bare token.
+    #[arg(long, value_name = "COMMAND", conflicts_with = "broker_password_file")]
+    broker_token_command: Option<String>,
     /// A folder with the trusted CAs in ca.crt, and the relay's own certificate in tls.crt and tls.key if the broker asks for one. For
     /// RabbitMQ, set cacertfile in the URL instead.
     #[arg(long, value_name = "FOLDER")]
@@ -93,6 +97,9 @@ impl BrokerArguments {
                 );
             }
         };
+        if feature != "kafka" && self.broker_token_command.is_some() {
+            return Err("--broker-token-command requires a Kafka URL".into());
+        }
         if feature == "rabbitmq" && certificates.is_some() {
             return Err("--broker-certificates is not for RabbitMQ: add cacertfile=FILE to its URL".into());
         }
@@ -111,15 +118,11 @@ impl BrokerArguments {
         let allow_plain_text = self.allow_plain_text;
         match feature {
             #[cfg(feature = "kafka")]
-            "kafka" => {
-                let options = KafkaOptions {
-                    certificates,
-                    allow_plain_text,
-                    ..kafka::options(&url, password_file)?
-                };
-                options.check()?;
-                Ok(Broker::Kafka(KafkaPublisher::new(options)))
-            }
+            "kafka" => Ok(Broker::Kafka(KafkaPublisher::new(KafkaOptions {
+                certificates,
+                allow_plain_text,
+                ..kafka::options(&url, password_file, self.broker_token_command)?
+            }))),
             #[cfg(feature = "nats")]
             "nats" => Ok(Broker::Nats(NatsPublisher::new(NatsOptions {
                 password_file,

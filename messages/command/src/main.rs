@@ -29,7 +29,7 @@ use operator::OperatorCommand;
 use relay::RelayArguments;
 
 /// Silences the brokers' client libraries, which log every failed attempt. The relay itself logs each cause once, with its remedy.
-const LOG_FILTER: &str = "info,async_nats=off,aws_config=off,aws_smithy_runtime=off,krafka=off,lapin=off";
+const LOG_FILTER: &str = "info,async_nats=off,aws_config=off,aws_smithy_runtime=off,lapin=off";
 
 /// Messages that are sent and consumed in the SQL transactions of a service.
 #[derive(Parser)]

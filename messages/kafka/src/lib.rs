@@ -35,18 +35,19 @@
 mod client;
 mod failure;
 mod member;
+mod native;
 mod offsets;
 mod options;
 mod progress;
 mod publisher;
-mod reader;
 mod record;
-mod source;
-mod stored_offsets;
 mod subscriber;
+mod token;
+mod topic;
 
 pub use options::{KafkaOptions, SaslMechanism};
 pub use progress::KafkaReceipt;
 pub use publisher::KafkaPublisher;
 pub use subscriber::KafkaSubscriber;
+pub use token::{Token, TokenProvider};
 pub use unanimo_messages::broker::Start;

@@ -1,232 +1,385 @@
-//! Chooses the first offset of partitions for which the group has none.
+//! Where a member resumes a partition, and how a subscription stops when unread messages are gone.
+//!
+//! The offset in the service's database has precedence over that of the consumer group. A group without any offsets follows the option
+//! `start`, and a partition that was added later begins at zero.
+//!
+//! When an offset is out of range, or the log was truncated, the member commits it with a *stop mark* in its metadata, and leaves the group.
+//! The mark outlasts restarts, and a truncated log that grows past the offset again. No member joins a group with a mark, so the group
+//! becomes empty, and an operator can reset its offsets, which erases the mark. The stored offset is replaced by [`STOPPED`], so that the
+//! operator's choice counts.
 
-use std::collections::HashMap;
-use std::sync::atomic::Ordering;
-use std::time::Duration;
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use krafka::consumer::{CommittedPosition, Consumer, OffsetAndMetadata, TopicPartition};
-use krafka::{KrafkaError, TopicInfo};
-use tokio::time::sleep;
-use unanimo_messages::broker::{Failure, Start};
+use rdkafka::consumer::{CommitMode, Consumer as _};
+use rdkafka::error::RDKafkaErrorCode as Code;
+use rdkafka::{Offset, TopicPartitionList};
+use unanimo_messages::broker::{Failure, Start, error_chain, unread_messages_lost};
+use unanimo_messages::{BoxError, OffsetStore};
 
-use crate::failure::{is_rebalance, no_topic, topic_failure};
+use crate::KafkaOptions;
+use crate::client::{Client, REQUEST_TIMEOUT};
+use crate::failure::{code, is_rebalance, topic_failure};
+use crate::member::GroupConsumer;
+use crate::native::Description;
 use crate::progress::Position;
-use crate::source::Source;
-use crate::stored_offsets::{StoredOffsets, report_lost};
 
-/// Polling interval while another member chooses the offsets of a new group.
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// Begins the metadata of a stop mark. The cause follows.
+const STOP_MARK: &str = "unanimo stopped: ";
 
-/// The id and the partitions of a topic, from the client's cache unless that has expired.
-pub(crate) async fn metadata(consumer: &Consumer, topic: &str) -> Result<TopicInfo, Failure> {
-    let found = consumer.fetch_metadata(Some(topic)).await;
-    let found = found.map_err(|error| topic_failure(&error, topic))?;
-    let found = found
-        .topics
-        .into_iter()
-        .find(|found| !found.partitions.is_empty());
-    found.ok_or_else(|| no_topic(topic))
+/// The stored offset of a partition that waits for an operator. No stored range follows it.
+const STOPPED: i64 = -1;
+
+/// What a subscriber keeps from one membership to the next.
+#[derive(Debug)]
+pub(crate) struct Subscription {
+    pub(crate) options: KafkaOptions,
+    pub(crate) topic: String,
+    pub(crate) group: String,
+    /// None if the offsets are only in Kafka.
+    pub(crate) store: Option<OffsetStore>,
+    /// Whether this subscriber has seen offsets of its group. If they are missing afterwards, the broker has lost them.
+    has_subscribed: AtomicBool,
+    /// A loss whose stop marks are not committed yet.
+    unmarked: Mutex<Option<Loss>>,
 }
 
-/// Like [`metadata`], but never asks a broker. None if the cache lacks the topic.
-pub(crate) async fn cached_metadata(consumer: &Consumer, topic: &str) -> Result<Option<TopicInfo>, Failure> {
-    let cached = consumer.fetch_metadata(None).await;
-    let cached = cached.map_err(|error| topic_failure(&error, topic))?;
-    Ok(cached.topics.into_iter().find(|cached| cached.name == topic))
+#[derive(Clone, Debug)]
+struct Loss {
+    positions: Vec<Position>,
+    cause: String,
 }
 
-async fn partitions(consumer: &Consumer, topic: &str) -> Result<Vec<i32>, Failure> {
-    Ok(metadata(consumer, topic).await?.partitions.into_keys().collect())
-}
-
-/// Whether a broker serves the partition, according to the cached metadata.
-pub(crate) async fn has_leader(consumer: &Consumer, topic: &str, partition: i32) -> Result<bool, Failure> {
-    let cached = cached_metadata(consumer, topic).await?;
-    let leader = cached.and_then(|cached| Some(cached.partitions.get(&partition)?.leader));
-    Ok(leader.is_some_and(|leader| leader >= 0))
-}
-
-/// The partitions that are assigned to this member.
-pub(crate) async fn assigned(consumer: &Consumer, topic: &str) -> Vec<i32> {
-    consumer.assignment().await.remove(topic).unwrap_or_default()
-}
-
-/// Returns the starting offsets of a new group, or an empty list if the group already has offsets. Refuses a subscription that could
-/// reprocess messages. Called before the member joins the group, because each attempt to join causes a rebalance.
-pub(crate) async fn check_subscription(
-    consumer: &Consumer,
-    source: &Source,
-    stored: Option<&StoredOffsets>,
-) -> Result<Vec<Position>, Failure> {
-    let partitions = partitions(consumer, &source.topic).await?;
-    if fetch_committed(consumer, source, &partitions).await?.is_empty() {
-        return first_offsets(consumer, source, stored, &partitions).await;
-    }
-    // Probes the database: while it is unavailable, the member could not resume its partitions.
-    has_stored(consumer, stored, &partitions[..1]).await?;
-    Ok(Vec::new())
-}
-
-/// Commits offsets for partitions that have none, or whose next message was deleted. `start` is the result of
-/// [`check_subscription`], or empty if this member has received messages since.
-pub(crate) async fn reset_offsets(
-    consumer: &Consumer,
-    source: &Source,
-    stored: Option<&StoredOffsets>,
-    missing: &[i32],
-    start: Vec<Position>,
-) -> Result<(), Failure> {
-    let topic = &source.topic;
-    let fail = |error: KrafkaError| topic_failure(&error, topic);
-    let partitions = partitions(consumer, topic).await?;
-    let committed = fetch_committed(consumer, source, &partitions).await?;
-    let mut offsets = Vec::new();
-    if !committed.is_empty() {
-        for partition in missing {
-            let known = committed.get(&(topic.clone(), *partition));
-            let known = known.map(|known| known.offset);
-            if known.is_none() && !has_leader(consumer, topic, *partition).await? {
-                // The client looks up the offset once there is a leader. An error here would stop the other partitions.
-                consumer
-                    .seek_to_beginning(topic, *partition)
-                    .await
-                    .map_err(fail)?;
-                continue;
-            }
-            let (first, next) = consumer.fetch_watermarks(topic, *partition).await.map_err(fail)?;
-            // Another member may have committed a valid offset since the error.
-            let found = known.filter(|known| (first..=next).contains(known));
-            // If the service's database has an offset for the partition, any loss is reported later, when the member resumes from that
-            // offset.
-            if let (Some(known), None) = (known, found)
-                && !has_stored(consumer, stored, &[*partition]).await?
-            {
-                report_lost(topic, (*partition, known), first);
-            }
-            // A partition that was added to the topic begins with its first message.
-            offsets.push((*partition, found.unwrap_or(first)));
+impl Subscription {
+    pub(crate) fn new(options: KafkaOptions, topic: &str, group: &str, store: Option<OffsetStore>) -> Self {
+        Self {
+            options,
+            topic: topic.to_owned(),
+            group: group.to_owned(),
+            store,
+            has_subscribed: AtomicBool::new(false),
+            unmarked: Mutex::default(),
         }
-    } else if assigned(consumer, topic).await.contains(&0) {
-        // Prefers the offsets chosen before the join, so that the group also receives the messages published while it was forming.
-        offsets = match start.is_empty() {
-            true => first_offsets(consumer, source, stored, &partitions).await?,
-            false => start,
+    }
+
+    /// These positions in the client's terms.
+    pub(crate) fn list(&self, positions: &[Position]) -> TopicPartitionList {
+        let mut list = TopicPartitionList::new();
+        for &(partition, offset) in positions {
+            // Fails only for a negative offset, and leaves it unset.
+            let _ = list
+                .add_partition(&self.topic, partition)
+                .set_offset(Offset::Offset(offset));
+        }
+        list
+    }
+
+    pub(crate) fn failure(&self, code: Code) -> Failure {
+        topic_failure(code, &self.topic)
+    }
+
+    fn unmarked(&self) -> MutexGuard<'_, Option<Loss>> {
+        self.unmarked.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The offsets of a subscription, in Kafka and in the service's database.
+pub(crate) struct Offsets<'a> {
+    pub(crate) subscription: &'a Subscription,
+    pub(crate) consumer: &'a Client<GroupConsumer>,
+    pub(crate) topic: Description,
+}
+
+impl Offsets<'_> {
+    /// Refuses a subscription that is stopped, or could reprocess messages. Called before the member joins, because each join causes a
+    /// rebalance. Returns the first offsets of a new group, so that it also receives the messages that are published while it forms.
+    pub(crate) async fn check(&self) -> Result<Vec<Position>, Failure> {
+        if self.committed().await?.is_empty() {
+            return self.first_offsets().await;
+        }
+        // While the database is unavailable, the member could not resume its partitions.
+        self.has_stored(0..1).await?;
+        Ok(Vec::new())
+    }
+
+    /// The offsets at which these partitions resume. `start` is the result of [`check`](Self::check), until the group has offsets.
+    pub(crate) async fn resume(
+        &self,
+        partitions: &[i32],
+        start: &mut Vec<Position>,
+    ) -> Result<Vec<Position>, Failure> {
+        let unmarked = self.subscription.unmarked().clone();
+        if let Some(loss) = unmarked {
+            return Err(self.mark(loss).await);
+        }
+        let mut committed = self.committed().await?;
+        if !committed.is_empty() {
+            start.clear();
+        } else {
+            if start.is_empty() {
+                *start = self.first_offsets().await?;
+            }
+            // Commits all partitions, or another member would take its own for added ones.
+            if self.commit(start, "").await? {
+                committed.extend(start.drain(..));
+            } else {
+                // The group rebalances, so this assignment ends anyway.
+                return Ok(Vec::new());
+            }
+        }
+        let mut positions = Vec::new();
+        for &partition in partitions {
+            let offset = self
+                .resume_one(partition, committed.get(&partition).copied())
+                .await?;
+            positions.push((partition, offset));
+        }
+        Ok(positions)
+    }
+
+    async fn resume_one(&self, partition: i32, committed: Option<i64>) -> Result<i64, Failure> {
+        let Some(store) = &self.subscription.store else {
+            return Ok(committed.unwrap_or(0));
         };
-    } else {
-        // All members of a new group find no offsets. The one with partition 0 commits them for all partitions, and the others wait.
-        sleep(POLL_INTERVAL).await;
-    }
-    match commit_offsets(consumer, topic, &offsets).await {
-        Err(error) if is_rebalance(&error) => return Ok(()),
-        result => result.map_err(fail)?,
-    }
-    source
-        .has_subscribed
-        .fetch_or(!offsets.is_empty(), Ordering::Relaxed);
-    for (partition, offset) in offsets {
-        if missing.contains(&partition) {
-            consumer.seek(topic, partition, offset).await.map_err(fail)?;
+        let log = self.log(partition);
+        match (store.resume_at(&log).await.map_err(unavailable)?, committed) {
+            // The mark has expired with the group's offsets.
+            (Some(STOPPED), None) => {
+                let cause = format!("partition {partition} has been waiting for an operator");
+                Err(self
+                    .mark(Loss {
+                        positions: vec![(partition, 0)],
+                        cause,
+                    })
+                    .await)
+            }
+            (Some(STOPPED) | None, _) => {
+                let next = committed.unwrap_or(0);
+                store.reset(&log, next).await.map_err(unavailable)?;
+                Ok(next)
+            }
+            (Some(stored), _) => Ok(stored),
         }
     }
-    Ok(())
-}
 
-pub(crate) async fn commit_offsets(
-    consumer: &Consumer,
-    topic: &str,
-    offsets: &[Position],
-) -> krafka::Result<()> {
-    let offsets = offsets.iter().map(|(partition, offset)| {
-        let partition = TopicPartition::new(topic, *partition);
-        (partition, OffsetAndMetadata::new(*offset))
-    });
-    let offsets: Vec<_> = offsets.collect();
-    consumer.commit_offsets(offsets).await
-}
-
-/// Whether the service's database has an offset for any of these partitions.
-async fn has_stored(
-    consumer: &Consumer,
-    stored: Option<&StoredOffsets>,
-    partitions: &[i32],
-) -> Result<bool, Failure> {
-    match stored {
-        Some(stored) => stored.has_any(consumer, partitions).await,
-        None => Ok(false),
+    /// Records that all messages before these offsets are acknowledged. Returns the offsets that the database and the group have stored.
+    pub(crate) async fn checkpoint(&self, mut offsets: Vec<Position>) -> Result<Vec<Position>, Failure> {
+        if let Some(store) = &self.subscription.store {
+            let mut stored = 0;
+            // Stops at the first failure, because the other partitions use the same database.
+            while let Some(&(partition, offset)) = offsets.get(stored)
+                && store.checkpoint(&self.log(partition), offset).await
+            {
+                stored += 1;
+            }
+            offsets.truncate(stored);
+        }
+        if !self.commit(&offsets, "").await? {
+            offsets.clear();
+        }
+        Ok(offsets)
     }
-}
 
-/// Fetches the group's committed offsets, and sets `source.has_subscribed` if there are any.
-async fn fetch_committed(
-    consumer: &Consumer,
-    source: &Source,
-    partitions: &[i32],
-) -> Result<HashMap<(String, i32), CommittedPosition>, Failure> {
-    let topic = source.topic.as_str();
-    let partitions: Vec<(&str, i32)> = partitions.iter().map(|partition| (topic, *partition)).collect();
-    let committed = consumer.committed(&partitions).await;
-    let committed = committed.map_err(|error| topic_failure(&error, topic))?;
-    source
-        .has_subscribed
-        .fetch_or(!committed.is_empty(), Ordering::Relaxed);
-    Ok(committed)
-}
-
-/// The first offset of each partition, for a group without offsets.
-async fn first_offsets(
-    consumer: &Consumer,
-    source: &Source,
-    stored: Option<&StoredOffsets>,
-    partitions: &[i32],
-) -> Result<Vec<Position>, Failure> {
-    let topic = &source.topic;
-    let mut ends = Vec::new();
-    for partition in partitions {
-        let found = consumer.fetch_watermarks(topic, *partition).await;
-        let (first, next) = found.map_err(|error| topic_failure(&error, topic))?;
-        ends.push((*partition, first, next));
+    /// Stops the subscription after the client has found one of these positions invalid. It does not say which.
+    pub(crate) async fn stop(&self, positions: Vec<Position>) -> Failure {
+        let mut lost = Vec::new();
+        for &(partition, next) in &positions {
+            let cause = match self.watermarks(partition).await {
+                Ok((first, _)) if next < first => format!(
+                    "offsets {next} to {} of partition {partition} were deleted",
+                    first - 1
+                ),
+                Ok((_, end)) if next > end => {
+                    format!("partition {partition} was truncated to before offset {next}")
+                }
+                _ => continue,
+            };
+            lost.push(((partition, next), cause));
+        }
+        let loss = match lost.first() {
+            Some((_, cause)) => Loss {
+                cause: cause.clone(),
+                positions: lost.iter().map(|(position, _)| *position).collect(),
+            },
+            // The log has grown past the position again, and only its leader epoch has revealed the truncation.
+            None => Loss {
+                positions,
+                cause: "a partition was truncated".to_owned(),
+            },
+        };
+        self.mark(loss).await
     }
-    let has_messages = ends.iter().any(|(_, first, next)| first < next);
-    let has_subscribed = source.has_subscribed.load(Ordering::Relaxed);
-    let start = match has_stored(consumer, stored, partitions).await? {
-        // Kafka has removed the offsets of the group. Each member seeks to the stored ones before it delivers a message.
-        true => Start::First,
-        false => Start::choose(
-            source.options.start,
+
+    /// Commits the stop marks of a loss. If that fails, the next assignment tries again.
+    async fn mark(&self, loss: Loss) -> Failure {
+        *self.subscription.unmarked() = Some(loss.clone());
+        match self
+            .commit(&loss.positions, &format!("{STOP_MARK}{}", loss.cause))
+            .await
+        {
+            Ok(true) => {
+                *self.subscription.unmarked() = None;
+                self.stopped(loss).await
+            }
+            Ok(false) => self.subscription.failure(Code::RebalanceInProgress),
+            Err(failure) => failure,
+        }
+    }
+
+    /// Hands marked partitions over to the operator, and returns the failure with the command.
+    async fn stopped(&self, loss: Loss) -> Failure {
+        let Subscription {
+            options,
+            topic,
+            group,
+            store,
+            ..
+        } = self.subscription;
+        let mut partitions = Vec::new();
+        for (partition, _) in loss.positions {
+            if let Some(store) = store
+                && let Err(error) = store.reset(&self.log(partition), STOPPED).await
+            {
+                return unavailable(error);
+            }
+            partitions.push(partition.to_string());
+        }
+        let command = format!(
+            "kafka-consumer-groups.sh --bootstrap-server {} --group {group} --topic {topic}:{} --reset-offsets --to-earliest --execute",
+            options.servers.replace(char::is_whitespace, ""),
+            partitions.join(",")
+        );
+        unread_messages_lost(topic, &loss.cause, &command)
+    }
+
+    /// The name of a partition in the database. It includes the topic's id, because offsets restart at zero in a recreated topic, and differ
+    /// in a mirror on another cluster.
+    pub(crate) fn log(&self, partition: i32) -> String {
+        format!("{}/{:032x}/{partition}", self.subscription.topic, self.topic.id)
+    }
+
+    /// The group's offsets, by partition. Fails if one has a stop mark.
+    async fn committed(&self) -> Result<BTreeMap<i32, i64>, Failure> {
+        let all: Vec<Position> = (0..self.topic.partitions)
+            .map(|partition| (partition, 0))
+            .collect();
+        let all = self.subscription.list(&all);
+        let fetched = self.consumer.call(move |consumer, _| {
+            let mut offsets = Vec::new();
+            for entry in consumer
+                .committed_offsets(all.clone(), REQUEST_TIMEOUT)
+                .map_err(code)?
+                .elements()
+            {
+                entry.error().map_err(code)?;
+                if let Offset::Offset(offset) = entry.offset() {
+                    offsets.push((
+                        (entry.partition(), offset),
+                        entry.metadata().strip_prefix(STOP_MARK).map(str::to_owned),
+                    ));
+                }
+            }
+            Ok(offsets)
+        });
+        let fetched = fetched.await.map_err(|code| self.subscription.failure(code))?;
+        self.subscription
+            .has_subscribed
+            .fetch_or(!fetched.is_empty(), Ordering::Relaxed);
+        if let Some(cause) = fetched.iter().find_map(|(_, cause)| cause.clone()) {
+            let positions = fetched
+                .iter()
+                .filter(|(_, cause)| cause.is_some())
+                .map(|(position, _)| *position)
+                .collect();
+            return Err(self.stopped(Loss { positions, cause }).await);
+        }
+        Ok(fetched.into_iter().map(|(position, _)| position).collect())
+    }
+
+    /// Commits offsets to the group. Returns false if it is rebalancing.
+    async fn commit(&self, offsets: &[Position], metadata: &str) -> Result<bool, Failure> {
+        if offsets.is_empty() {
+            return Ok(true);
+        }
+        let list = self.subscription.list(offsets);
+        if !metadata.is_empty() {
+            list.elements()
+                .iter_mut()
+                .for_each(|entry| entry.set_metadata(metadata));
+        }
+        match self
+            .consumer
+            .call(move |consumer, _| consumer.commit(&list, CommitMode::Sync).map_err(code))
+            .await
+        {
+            Ok(()) => {
+                self.subscription.has_subscribed.store(true, Ordering::Relaxed);
+                Ok(true)
+            }
+            Err(code) if is_rebalance(code) => Ok(false),
+            Err(code) => Err(self.subscription.failure(code)),
+        }
+    }
+
+    /// The first offset of each partition, for a group without offsets. Empty if the database has the offsets, which Kafka has removed.
+    async fn first_offsets(&self) -> Result<Vec<Position>, Failure> {
+        let Subscription {
+            options,
+            topic,
+            group,
             has_subscribed,
+            ..
+        } = self.subscription;
+        if self.has_stored(0..self.topic.partitions).await? {
+            return Ok(Vec::new());
+        }
+        let mut ends = Vec::new();
+        for partition in 0..self.topic.partitions {
+            ends.push((partition, self.watermarks(partition).await?));
+        }
+        let has_messages = ends.iter().any(|(_, (first, next))| first < next);
+        let start = Start::choose(
+            options.start,
+            has_subscribed.load(Ordering::Relaxed),
             has_messages,
             topic,
-            &source.group,
-        )?,
-    };
-    let offsets = ends.into_iter().map(|(partition, first, next)| match start {
-        Start::First => (partition, first),
-        Start::Next => (partition, next),
-    });
-    Ok(offsets.collect())
+            group,
+        )?;
+        let offsets = ends.into_iter().map(|(partition, (first, next))| match start {
+            Start::First => (partition, first),
+            Start::Next => (partition, next),
+        });
+        Ok(offsets.collect())
+    }
+
+    /// The first offset of a partition, and its end before any open transaction.
+    async fn watermarks(&self, partition: i32) -> Result<(i64, i64), Failure> {
+        let topic = self.subscription.topic.clone();
+        let found = self.consumer.call(move |consumer, _| {
+            consumer
+                .fetch_watermarks(&topic, partition, REQUEST_TIMEOUT)
+                .map_err(code)
+        });
+        found.await.map_err(|code| self.subscription.failure(code))
+    }
+
+    /// Whether the service's database has an offset for any of these partitions.
+    async fn has_stored(&self, partitions: std::ops::Range<i32>) -> Result<bool, Failure> {
+        if let Some(store) = &self.subscription.store {
+            for partition in partitions {
+                if store.has(&self.log(partition)).await.map_err(unavailable)? {
+                    return Ok(true);
+                }
+            }
+        }
+        Ok(false)
+    }
 }
 
-#[cfg(test)]
-mod tests {
-    use futures::FutureExt as _;
-    use krafka::testing::FakeBroker;
-
-    use super::*;
-
-    /// The lookup must not refresh the metadata, because a failed refresh would make the member leave the group.
-    #[tokio::test]
-    async fn the_leader_is_looked_up_without_a_round_trip() {
-        let broker = FakeBroker::start().await.unwrap();
-        broker.create_topic("orders", 1);
-        // Long enough for a disk that stalls.
-        let within = Duration::from_secs(60);
-        let client = broker.kafka().connect_timeout(within).request_timeout(within);
-        let client = client.connect().await.unwrap();
-        let consumer = client.consumer("billing").build().await.unwrap();
-        let _cached = metadata(&consumer, "orders").await.unwrap();
-        for (topic, expected) in [("orders", true), ("uncached", false)] {
-            let found = has_leader(&consumer, topic, 0).now_or_never();
-            assert_eq!(found.map(Result::unwrap), Some(expected), "{topic}");
-        }
-    }
+fn unavailable(error: BoxError) -> Failure {
+    Failure::Unavailable(format!(
+        "the service's database is unavailable, or has no table for the offsets (consumer_tables): {}",
+        error_chain(&*error)
+    ))
 }

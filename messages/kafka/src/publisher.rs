@@ -1,86 +1,115 @@
 //! Publishes messages to topics.
+//!
+//! A broker accepts or refuses a whole batch, and does not always say which record is at fault. So each message of a refused batch is sent
+//! again alone, by a second producer that does not batch, and only that verdict counts.
 
+use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use futures::FutureExt as _;
-use krafka::KrafkaError;
-use krafka::error::ErrorCode;
-use krafka::producer::{Acks, Producer};
-use unanimo_messages::broker::{Failure, Link, Session};
+use rdkafka::error::RDKafkaErrorCode as Code;
+use rdkafka::producer::{FutureProducer, Producer as _};
+use unanimo_messages::broker::{Failure, Link, Session, TopicLinks};
 use unanimo_messages::{Message, PublishError, Publisher};
 
-use crate::client::{REQUEST_TIMEOUT, connect};
-use crate::failure::{check_topic, connect_failure, is_lost, topic_failure};
-use crate::{KafkaOptions, record};
+use crate::client::{Client, Context};
+use crate::failure::{code, topic_failure};
+use crate::topic::{check_name, check_settings};
+use crate::{KafkaOptions, native, record};
 
-/// Maximum bytes of a batch for one partition. A larger message is sent alone.
-const BATCH: usize = 16 * 1024;
-
-/// Timeout for the look-up of a topic.
-const MAX_BLOCK: Duration = Duration::from_secs(5);
-
-/// Maximum timeout, because a longer one would overflow the client's clock.
+const MIN_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_TIMEOUT: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// Maximum bytes that the client buffers: enough for 256 messages of an outbox. The buffer takes no additional memory, because the relay
-/// holds these messages, too.
-const BUFFER: usize = 2 * 1024 * 1024 * 1024;
+const PRODUCER: [(&str, &str); 6] = [
+    ("acks", "all"),
+    // The hash of Java's producers. librdkafka's default is another one.
+    ("partitioner", "murmur2"),
+    // A relay sends the next message of a key after the confirmation of the previous one, so waiting for a batch would only add latency.
+    ("linger.ms", "0"),
+    // The topic's limit decides. Brokers close the connection at a request of 100 MiB.
+    ("message.max.bytes", "100000000"),
+    // 2 GiB are enough for the 256 messages that a relay sends at once.
+    ("queue.buffering.max.kbytes", "2097152"),
+    // Notices new partitions.
+    ("topic.metadata.refresh.interval.ms", "60000"),
+];
+
+/// If the client retries a batch because the reply was lost, the broker stores it once.
+const BATCHING: (&str, &str) = ("enable.idempotence", "true");
+
+/// Not idempotent, because then each refusal would pause the producer for a new epoch. The inbox detects the duplicate of a retry.
+const SINGLY: (&str, &str) = ("batch.num.messages", "1");
 
 /// Publishes each message to the Kafka topic that it names. Messages with the same key go to one partition, in order.
 #[derive(Debug)]
 pub struct KafkaPublisher {
     options: KafkaOptions,
-    link: Link<Connection>,
+    batching: Link<Connection>,
+    singly: Link<Connection>,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 struct Connection {
-    sender: Arc<Sender>,
-    is_lost: Arc<AtomicBool>,
+    producer: Arc<Client<FutureProducer<Context<()>>>>,
+    topics: Arc<TopicLinks<SafeTopic>>,
 }
 
-#[derive(Debug)]
-struct Sender(Producer);
+/// The result of a topic's check, which lasts as long as the connection.
+#[derive(Clone)]
+struct SafeTopic;
 
-impl Drop for Sender {
-    fn drop(&mut self) {
-        // A single poll of this future closes the producer. If it stayed open, the client would warn that messages may be lost, although
-        // all calls have returned.
-        let _ = self.0.close().now_or_never();
+impl Session for SafeTopic {
+    fn is_open(&self) -> bool {
+        true
     }
 }
 
 impl Session for Connection {
     fn is_open(&self) -> bool {
-        !self.is_lost.load(Ordering::Relaxed)
+        self.producer.health.failure().is_none()
+    }
+}
+
+impl fmt::Debug for Connection {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Connection").finish_non_exhaustive()
     }
 }
 
 impl Connection {
-    async fn open(options: &KafkaOptions) -> Result<Self, Failure> {
-        let producer = connect(options, None)
-            .await?
-            .producer()
-            // The idempotent producer: if the client retries a message because the reply was lost, the broker stores the message once.
-            .acks(Acks::All)
-            .idempotent(true)
-            .batch_size(BATCH)
-            // No linger: a relay sends the next message of a key after the confirmation of the previous one, so waiting for a batch would
-            // only add latency.
-            .linger(Duration::ZERO)
-            .delivery_timeout(options.confirm_timeout.clamp(REQUEST_TIMEOUT, MAX_TIMEOUT))
-            .max_block(MAX_BLOCK)
-            .buffer_memory(BUFFER)
-            .metrics_push(false)
-            .build();
-        let producer = producer.await;
-        let producer = producer.map_err(|error| connect_failure(&error, &options.servers))?;
+    async fn open(options: &KafkaOptions, mode: (&str, &str)) -> Result<Self, Failure> {
+        let timeout = options
+            .confirm_timeout
+            .clamp(MIN_TIMEOUT, MAX_TIMEOUT)
+            .as_millis()
+            .to_string();
+        let settings = [&PRODUCER[..], &[mode, ("message.timeout.ms", &timeout)]].concat();
         Ok(Self {
-            sender: Arc::new(Sender(producer)),
-            is_lost: Arc::default(),
+            producer: Arc::new(Client::new(options, &settings, ()).await?),
+            topics: Arc::default(),
         })
+    }
+
+    async fn check(&self, topic: &str) -> Result<SafeTopic, Failure> {
+        let (producer, name) = (&self.producer, topic.to_owned());
+        let described = producer.call(move |producer, is_awaited| {
+            let description = native::describe_topic(producer.client(), &name, is_awaited)?;
+            Ok((
+                description,
+                native::topic_settings(producer.client(), &name, is_awaited),
+            ))
+        });
+        let described = producer.health.guard(described).await?;
+        let (description, settings) = described.map_err(|code| topic_failure(code, topic))?;
+        producer.health.recover();
+        check_settings(topic, description.replicas, settings).map(|()| SafeTopic)
+    }
+
+    /// Returns the broker's verdict, unless the connection fails first.
+    async fn send(&self, message: &Message) -> Result<Result<(), Code>, Failure> {
+        let sending = self.producer.send(record::write(message), Duration::ZERO);
+        let sent = self.producer.health.guard(sending).await?;
+        Ok(sent.map(drop).map_err(|(error, _)| code(error)))
     }
 }
 
@@ -89,64 +118,60 @@ impl KafkaPublisher {
     pub fn new(options: KafkaOptions) -> Self {
         Self {
             options,
-            link: Link::default(),
+            batching: Link::default(),
+            singly: Link::default(),
         }
+    }
+
+    /// Returns why the broker refuses this message, if it does. A failure concerns the whole topic.
+    async fn send(&self, message: &Message) -> Result<Option<String>, Failure> {
+        let topic = &message.topic;
+        let connection = self
+            .batching
+            .session(Connection::open(&self.options, BATCHING))
+            .await?;
+        connection.topics.session(topic, connection.check(topic)).await?;
+        let mut sent = connection.send(message).await?;
+        if sent.is_err_and(|code| code == Code::InvalidDifferentRecord || refusal(code, topic).is_some()) {
+            let singly = self
+                .singly
+                .session(Connection::open(&self.options, SINGLY))
+                .await?;
+            sent = singly.send(message).await?;
+        }
+        let Err(code) = sent else { return Ok(None) };
+        refusal(code, topic).map(Some).ok_or_else(|| {
+            // The topic may have been deleted, and its successor may have other settings.
+            connection.topics.forget(topic);
+            topic_failure(code, topic)
+        })
     }
 }
 
 impl Publisher for KafkaPublisher {
+    fn check(&self) -> Result<(), String> {
+        self.options.check().map_err(|failure| failure.to_string())
+    }
+
     async fn publish(&self, message: &Message) -> Result<(), PublishError> {
-        check_topic(&message.topic)?;
-        let connection = self.link.session(Connection::open(&self.options)).await;
-        let connection = connection.map_err(Failure::into_retryable)?;
-        let record = record::write(message);
-        let size = record.estimated_size();
-        let Err(error) = connection.sender.0.send(record).await else {
-            return Ok(());
-        };
-        if is_lost(&error) {
-            connection.is_lost.store(true, Ordering::Relaxed);
+        check_name(&message.topic)?;
+        match self.send(message).await.map_err(Failure::into_retryable)? {
+            Some(reason) => Err(PublishError::Refused { reason }),
+            None => Ok(()),
         }
-        Err(refusal(&error, &message.topic, size))
     }
 }
 
-fn refusal(error: &KrafkaError, topic: &str, size: usize) -> PublishError {
-    match error {
-        KrafkaError::Broker {
-            code: ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge,
-            ..
-        } => {
-            if size >= BATCH {
-                return Failure::Refused(format!(
-                    "it is larger than the topic {topic} accepts: send a smaller message, or raise max.message.bytes of the topic"
-                ))
-                .into();
-            }
-            // A message this small may have shared its batch, so another message may have caused the error.
-            Failure::Unavailable(format!(
-                "the topic {topic} limits batches to less than {BATCH} bytes: raise its max.message.bytes"
-            ))
-            .into()
-        }
-        // The client's own check, which concerns only this message.
-        KrafkaError::Config { .. } => Failure::Refused(format!("the client cannot send it ({error})")).into(),
-        // All other errors concern the whole topic, so the message is not at fault.
-        _ => topic_failure(error, topic).into_retryable(),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_an_unbatched_message_is_refused_for_its_size() {
-        let error = KrafkaError::broker(ErrorCode::MessageTooLarge, "");
-        for (size, is_refused) in [(BATCH, true), (BATCH - 1, false)] {
-            let refusal = refusal(&error, "orders", size);
-            assert_eq!(matches!(refusal, PublishError::Refused { .. }), is_refused);
-            assert!(refusal.to_string().contains("max.message.bytes"), "{refusal}");
-        }
+/// The cause and the remedy, if this error blames the content of a batch.
+fn refusal(code: Code, topic: &str) -> Option<String> {
+    match code {
+        Code::MessageSizeTooLarge | Code::MessageBatchTooLarge => Some(format!(
+            "it is larger than the topic {topic} accepts: send a smaller message, or raise max.message.bytes of the topic"
+        )),
+        Code::InvalidRecord => Some(format!(
+            "the topic {topic} rejects it as invalid (INVALID_RECORD), for example because it breaks the topic's schema, or lacks the key \
+             that compaction needs: the broker's log has the cause"
+        )),
+        _ => None,
     }
 }

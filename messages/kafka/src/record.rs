@@ -2,61 +2,81 @@
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
-use krafka::{ConsumerRecord, Record};
+use rdkafka::Message as _;
+use rdkafka::message::{BorrowedMessage, Header, OwnedHeaders};
+use rdkafka::producer::FutureRecord;
+use unanimo_messages::broker::is_interpreted;
 use unanimo_messages::{Bytes, Message, RawMessage, Unreadable};
+
+use crate::native;
 
 const PREFIX: &str = "ce_";
 
-/// A hash of a record's timestamp and content, equal in all its deliveries.
-pub(crate) type Fingerprint = u64;
-
-/// The record of a message. Its key selects the partition, so messages with the same key stay in order.
+/// The record of a message. Its key selects the partition, so messages with the same key stay in order. A message with an empty key becomes
+/// a record without one, which the partitioner treats alike.
 ///
 /// The record's timestamp is the time of publishing, not that of the message, which may have waited in the outbox for days: Kafka deletes
 /// records by their timestamp.
-pub(crate) fn write(message: &Message) -> Record {
-    let record = Record::new(&message.topic, message.payload.clone()).key(message.key.clone());
+pub(crate) fn write(message: &Message) -> FutureRecord<'_, str, [u8]> {
     let headers = message.headers(PREFIX).into_iter();
-    headers.fold(record, |record, (name, value)| record.header(name, value))
+    let headers = headers.fold(OwnedHeaders::new(), |headers, (name, value)| {
+        headers.insert(Header {
+            key: &name,
+            value: Some(&value),
+        })
+    });
+    FutureRecord {
+        key: Some(message.key.as_str()).filter(|key| !key.is_empty()),
+        ..FutureRecord::to(&message.topic)
+            .payload(&*message.payload)
+            .headers(headers)
+    }
 }
 
-/// Parses a record written by this library, or by another producer that follows CloudEvents.
-pub(crate) fn read(record: &ConsumerRecord) -> Result<Message, Unreadable> {
-    let text = |value: &Option<Bytes>| value.as_deref().map(key_text).unwrap_or_default();
-    let headers = record
-        .headers
-        .iter()
-        .map(|(name, value)| (key_text(name.as_ref()), text(value)));
-    RawMessage {
-        // The id includes the fingerprint, or a new record at a reused offset would count as a duplicate of an earlier dead letter. The
-        // hash may change between Rust releases, which at worst stores a redelivered record as a second dead letter.
-        position: format!(
-            "{}/{}/{} {:016x}",
-            record.topic,
-            record.partition,
-            record.offset,
-            fingerprint(record)
-        ),
-        topic: record.topic.to_string(),
-        key: record.key.as_deref().map(key_text),
+/// Parses a record written by this library, or by another producer.
+pub(crate) fn read(record: &BorrowedMessage<'_>) -> Result<Message, Unreadable> {
+    let headers = native::headers(record);
+    let raw = RawMessage {
+        position: format!("{}/{}/{}", record.topic(), record.partition(), record.offset()),
+        topic: record.topic().to_owned(),
+        key: record.key().map(text),
         id: None,
-        headers: headers.collect(),
-        payload: record.value.clone().unwrap_or_default(),
-    }
-    .parse(PREFIX)
+        headers: headers
+            .iter()
+            .map(|(name, value)| (text(name), text(value)))
+            .collect(),
+        payload: Bytes::copy_from_slice(record.payload().unwrap_or_default()),
+    };
+    let binary = headers.iter().filter(|(_, value)| str::from_utf8(value).is_err());
+    let read = match binary
+        .map(|(name, _)| text(name))
+        .find(|name| is_interpreted(name, PREFIX))
+    {
+        Some(name) => Err(raw.reject(PREFIX, format!("the header {name} is not text"))),
+        None => raw.parse(PREFIX),
+    };
+    read.map_err(|unreadable| {
+        // A truncated or recreated log uses its offsets again, and a new record must not count as a duplicate of an earlier dead letter. The
+        // hash may change between Rust releases, which at worst stores a redelivered record as a second dead letter.
+        let mut hasher = DefaultHasher::new();
+        (
+            record.timestamp().to_millis(),
+            record.key(),
+            &headers,
+            record.payload(),
+        )
+            .hash(&mut hasher);
+        Unreadable {
+            id: format!("{} {:016x}", unreadable.id, hasher.finish()),
+            ..unreadable
+        }
+    })
 }
 
 /// A record's key, or a header, as text. A binary one, such as Java's `long`, is hex-encoded, because PostgreSQL's `text` cannot store NUL.
-fn key_text(key: &[u8]) -> String {
-    match std::str::from_utf8(key) {
+fn text(bytes: &[u8]) -> String {
+    match str::from_utf8(bytes) {
         Ok(text) if !text.contains('\0') => text.to_owned(),
-        _ => hex::encode(key),
+        _ => hex::encode(bytes),
     }
-}
-
-/// Hashes the content as well as the timestamp, because producers may give different records the same timestamp.
-pub(crate) fn fingerprint(record: &ConsumerRecord) -> Fingerprint {
-    let mut hasher = DefaultHasher::new();
-    (record.timestamp, &record.key, &record.headers, &record.value).hash(&mut hasher);
-    hasher.finish()
 }

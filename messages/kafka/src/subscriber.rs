@@ -1,17 +1,24 @@
 //! Receives messages from a topic.
 
 use std::convert::Infallible;
-use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::time::Duration;
 
 use tokio::sync::mpsc;
-use unanimo_messages::broker::Deliveries;
+use tokio::time::timeout;
+use unanimo_messages::broker::{Deliveries, DeliverySender, Failure};
 use unanimo_messages::{Delivery, OffsetStore, SubscribeError, Subscriber};
 
 use crate::KafkaOptions;
+use crate::member::{Membership, follow};
+use crate::offsets::Subscription;
 use crate::progress::KafkaReceipt;
-use crate::reader::Reader;
-use crate::source::Source;
+
+/// Retry delay after a failure, and after one that waits for an operator.
+const RETRY_AFTER: Duration = Duration::from_millis(500);
+const RETRY_REFUSAL_AFTER: Duration = Duration::from_secs(2);
+
+/// Timeout for the last commit and for leaving the group.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A member of a consumer group. The processes of a service share the partitions of a topic. When a process ends, the others take over its
 /// partitions, with the messages that it has not acknowledged.
@@ -49,16 +56,11 @@ impl KafkaSubscriber {
     fn start(options: KafkaOptions, topic: &str, name: &str, offsets: Option<OffsetStore>) -> Self {
         let prefetch = options.prefetch;
         let (membership, has_left) = mpsc::channel(1);
-        let source = Source {
-            options,
-            topic: topic.to_owned(),
-            group: name.to_owned(),
-            offsets: offsets.map(Arc::new),
-            has_subscribed: AtomicBool::new(false),
-            membership,
-        };
+        let subscription = Subscription::new(options, topic, name, offsets);
+        // The reader is a task of its own, which outlives a dropped subscriber to commit its last offsets.
+        let reader = |sender| async { drop(tokio::spawn(read(subscription, membership, sender)).await) };
         Self {
-            deliveries: Deliveries::read(prefetch, |sender| Reader::new(source, sender).run()),
+            deliveries: Deliveries::read(prefetch, reader),
             has_left,
         }
     }
@@ -78,6 +80,21 @@ impl Subscriber for KafkaSubscriber {
 
     async fn close(mut self) {
         drop(self.deliveries);
-        self.has_left.recv().await;
+        let _ = timeout(CLOSE_TIMEOUT, self.has_left.recv()).await;
+    }
+}
+
+/// Joins the group again after each failure, until the subscriber is dropped.
+async fn read(subscription: Subscription, membership: Membership, deliveries: DeliverySender<KafkaReceipt>) {
+    while let Err(failure) = follow(&subscription, membership.clone(), &deliveries).await {
+        let delay = match failure {
+            Failure::Unavailable(_) => RETRY_AFTER,
+            Failure::Refused(_) => RETRY_REFUSAL_AFTER,
+        };
+        if deliveries.send(Err(failure.into())).await.is_err()
+            || timeout(delay, deliveries.closed()).await.is_ok()
+        {
+            return;
+        }
     }
 }

@@ -1,304 +1,182 @@
-//! Deliveries: content, redelivery and order.
+//! Records: their format, their partitions, and logs with gaps.
 
-use std::collections::HashMap;
 use std::time::Duration;
 
-use futures::future::join_all;
-use krafka::consumer::AutoOffsetReset;
-use krafka::testing::{ApiKey, FakeBroker};
-use krafka::{Kafka, Record};
-use tokio::time::{sleep, timeout};
-use unanimo_messages::Subscriber as _;
-use unanimo_messages_kafka::{KafkaOptions, KafkaPublisher, KafkaSubscriber, Start};
+use rdkafka::consumer::{Consumer as _, StreamConsumer};
+use rdkafka::message::Headers as _;
+use rdkafka::producer::Producer as _;
+use rdkafka::{Message as _, Offset, TopicPartitionList};
+use tokio::time::timeout;
+use unanimo_messages::{Message, Subscriber as _};
+use unanimo_messages_kafka::{KafkaOptions, KafkaPublisher};
 
-use crate::guarantees;
+use crate::admin::{self, config};
+use crate::guarantees::{settle_in_order, whole_message};
+use crate::orders::until;
 use crate::outcomes::publish;
-use crate::server::{client, create_topic, network, options, subscribe, until_committed};
-use crate::support::{TIMEOUT, message, next_delivery, number, receive};
+use crate::server::{
+    SERVER, create_topic, delete_records, options, producer, publisher, send, send_event, subscribe,
+    until_committed,
+};
+use crate::support::{TIMEOUT, message, number, receive};
+
+/// Reads a partition from its first record, without the adapter.
+fn reader(topic: &str, partition: i32) -> StreamConsumer {
+    let mut config = config(&SERVER.address());
+    let reader: StreamConsumer = config
+        .set("group.id", "unused")
+        .set("enable.auto.commit", "false")
+        .create()
+        .unwrap();
+    let mut list = TopicPartitionList::new();
+    list.add_partition_offset(topic, partition, Offset::Beginning)
+        .unwrap();
+    reader.assign(&list).unwrap();
+    reader
+}
 
 #[tokio::test]
-async fn a_message_arrives_as_it_was_sent() {
-    let (name, network) = ("whole", network().await);
-    create_topic(name, 3).await;
-    let sent = guarantees::whole_message(name);
-    let mut options_without_timeout = options(&network);
-    options_without_timeout.confirm_timeout = Duration::MAX;
-    let publisher = KafkaPublisher::new(options_without_timeout);
-    publish(&publisher, &sent).await;
+async fn a_record_follows_the_cloudevents_binding() {
+    create_topic("whole", 1).await;
+    let sent = Message {
+        content_type: Some("text/plain".to_owned()),
+        ..whole_message("whole")
+    };
+    publish(
+        &KafkaPublisher::new(KafkaOptions {
+            confirm_timeout: Duration::MAX,
+            ..options()
+        }),
+        &sent,
+    )
+    .await;
 
-    let reader = client().await.consumer_without_group();
-    let reader = reader.auto_offset_reset(AutoOffsetReset::Earliest).build();
-    let reader = reader.await.unwrap();
-    reader.subscribe([name]).await.unwrap();
-    let stored = timeout(TIMEOUT, reader.recv()).await.unwrap().unwrap().unwrap();
-    assert_eq!(stored.key_str(), Some("Zoë's order, 100%"));
-    for (header, value) in [
+    let reader = reader("whole", 0);
+    let stored = timeout(TIMEOUT, reader.recv()).await.unwrap().unwrap();
+    assert_eq!(stored.key(), Some(sent.key.as_bytes()));
+    let headers: Vec<_> = stored
+        .headers()
+        .unwrap()
+        .iter()
+        .map(|header| (header.key, header.value.unwrap()))
+        .collect();
+    for (name, value) in [
         ("ce_specversion", "1.0"),
         ("ce_type", "OrderPlaced"),
         ("ce_subject", "Zoë's order, 100%"),
         ("ce_time", "2023-11-14T22:13:20Z"),
+        ("content-type", "text/plain"),
         ("unanimo-transaction", "0190-transaction"),
     ] {
-        assert_eq!(stored.header_str(header), Some(value), "{header}");
-    }
-
-    let mut subscriber = subscribe(options(&network), name);
-    assert_eq!(receive(&mut subscriber).await.message.unwrap(), sent);
-}
-
-#[tokio::test]
-async fn redelivery_starts_at_the_first_unacknowledged_message() {
-    let (name, network) = ("again", network().await);
-    create_topic(name, 1).await;
-    let publisher = KafkaPublisher::new(options(&network));
-    let (mut first, mut receipts) = (subscribe(options(&network), name), Vec::new());
-    for n in 0..4 {
-        publish(&publisher, &message(name, "a", n)).await;
-        let delivery = receive(&mut first).await;
-        assert_eq!(number(&delivery), n);
-        receipts.push(Some(delivery.receipt));
-    }
-    for done in [3, 0, 1] {
-        let receipt = receipts[done].take().unwrap();
-        first.acknowledge(vec![receipt]).await.unwrap();
-    }
-    until_committed(name, 2).await;
-    // Simulates a crash of the process.
-    drop((first, receipts));
-
-    let mut second = subscribe(options(&network), name);
-    for n in 2..4 {
-        let delivery = receive(&mut second).await;
-        assert_eq!(number(&delivery), n);
-        second.acknowledge(vec![delivery.receipt]).await.unwrap();
-    }
-    until_committed(name, 4).await;
-}
-
-#[tokio::test]
-async fn a_dropped_receipt_causes_redelivery() {
-    let (name, network) = ("dropped", network().await);
-    create_topic(name, 1).await;
-    let publisher = KafkaPublisher::new(options(&network));
-    let mut subscriber = subscribe(options(&network), name);
-    crate::outcomes::publish(&publisher, &message(name, "a", 7)).await;
-    assert_eq!(number(&receive(&mut subscriber).await), 7);
-    guarantees::settle_in_order(7..8, &mut subscriber).await;
-}
-
-#[tokio::test]
-async fn messages_published_while_a_group_forms_are_delivered() {
-    let (name, network) = ("forming", network().await);
-    create_topic(name, 1).await;
-    let publisher = KafkaPublisher::new(options(&network));
-    let mut without_start = options(&network);
-    without_start.start = None;
-    let closed = network.groups.gate.lock().await;
-    let mut subscriber = subscribe(without_start, name);
-    timeout(TIMEOUT, network.groups.reached.notified()).await.unwrap();
-    publish(&publisher, &message(name, "a", 1)).await;
-    drop(closed);
-    assert_eq!(number(&receive(&mut subscriber).await), 1);
-}
-
-/// After a process crashes, Kafka makes a new member wait, because the dead member stays in the group for `redeliver_after`.
-#[tokio::test]
-async fn joining_a_group_may_outlast_the_request_timeout() {
-    let (name, network) = ("waiting", network().await);
-    create_topic(name, 1).await;
-    let closed = network.groups.gate.lock().await;
-    let mut subscriber = subscribe(options(&network), name);
-    // The wait exceeds the interval of connection checks (5 s) plus the timeout of a request (10 s). The test retries, because a stall of
-    // the machine may fail an attempt.
-    let mut failures = Vec::new();
-    while let Ok(failure) = timeout(Duration::from_secs(17), subscriber.receive()).await {
-        failures.push(failure.unwrap_err());
-        assert!(failures.len() < 3, "{failures:?}");
-    }
-    drop(closed);
-    let publisher = KafkaPublisher::new(options(&network));
-    publish(&publisher, &message(name, "a", 1)).await;
-    assert_eq!(number(&receive(&mut subscriber).await), 1);
-}
-
-#[tokio::test]
-async fn a_new_process_gets_partitions_long_before_redeliver_after() {
-    let (name, network) = ("soon", network().await);
-    create_topic(name, 2).await;
-    let publisher = KafkaPublisher::new(options(&network));
-    for key in 0..16 {
-        publish(&publisher, &message(name, &key.to_string(), 0)).await;
-    }
-    let mut options = options(&network);
-    options.redeliver_after = 10 * TIMEOUT;
-    let mut first = subscribe(options.clone(), name);
-    // Not acknowledged, because this broker also announces a rebalance in its reply to a commit, and the test is about heartbeats.
-    let _unacknowledged = receive(&mut first).await;
-    receive(&mut subscribe(options, name)).await;
-}
-
-/// The second process joins during the delivery, and takes over some partitions.
-#[tokio::test]
-async fn processes_share_a_topic_and_keep_the_order_of_each_key() {
-    const KEYS: usize = 16;
-    let (name, network) = ("shared", network().await);
-    create_topic(name, 8).await;
-    let publisher = KafkaPublisher::new(options(&network));
-    let mut first = subscribe(options(&network), name);
-    let mut second: Option<KafkaSubscriber> = None;
-    let (mut next, mut of_second) = (HashMap::<String, usize>::new(), 0);
-    // Publishes until the second process has received some of the messages.
-    for n in 0.. {
-        for key in 0..KEYS {
-            let message = message(name, &key.to_string(), n);
-            publish(&publisher, &message).await;
-        }
-        while next.values().sum::<usize>() < KEYS * (n + 1) {
-            let received = timeout(TIMEOUT, async {
-                match &mut second {
-                    None => (next_delivery(&mut first).await, false),
-                    Some(second) => tokio::select! {
-                        received = next_delivery(&mut first) => (received, false),
-                        received = next_delivery(second) => (received, true),
-                    },
-                }
-            });
-            let (delivery, is_of_second) = received.await.unwrap();
-            let delivery = delivery.unwrap();
-            let key = delivery.message.as_ref().unwrap().key.clone();
-            let (number, next) = (number(&delivery), next.entry(key).or_insert(0));
-            assert!(number <= *next, "{number} came before {next}");
-            *next = (*next).max(number + 1);
-            of_second += usize::from(is_of_second);
-            first.acknowledge(vec![delivery.receipt]).await.unwrap();
-        }
-        if of_second > KEYS {
-            return;
-        }
-        second.get_or_insert_with(|| subscribe(options(&network), name));
-        sleep(Duration::from_millis(10)).await;
+        assert!(headers.contains(&(name, value.as_bytes())), "{name}");
     }
 }
 
 #[tokio::test]
-async fn foreign_messages_are_parsed_or_delivered_as_unreadable() {
-    let (name, network) = ("foreign", network().await);
-    create_topic(name, 1).await;
-    let producer = client().await.producer().build().await.unwrap();
-    let event = [("ce_id", "7"), ("ce_source", "/shop"), ("ce_type", "OrderPlaced")];
-    let keys = [
+async fn keys_go_to_the_partitions_that_java_chooses() {
+    create_topic("hashed", 7).await;
+    let publisher = publisher();
+    // The values of murmur2 in Kafka's own `UtilsTest`, and that of the empty key.
+    for (key, hash) in [
+        ("21", -973_932_308),
+        ("abc", 479_470_107),
+        ("a-little-bit-longer-string", -1_486_304_829),
+        ("", 275_646_681),
+    ] {
+        publish(
+            &publisher,
+            &Message {
+                payload: key.into(),
+                ..message("hashed", key, 0)
+            },
+        )
+        .await;
+        let reader = reader("hashed", (hash & i32::MAX) % 7);
+        let finding =
+            async { while reader.recv().await.unwrap().payload().unwrap_or_default() != key.as_bytes() {} };
+        timeout(TIMEOUT, finding).await.expect(key);
+    }
+}
+
+#[tokio::test]
+async fn the_key_of_a_record_orders_it_and_may_be_binary() {
+    create_topic("foreign", 1).await;
+    let (producer, mut subscriber) = (
+        producer(&[("compression.type", "zstd")]),
+        subscribe(options(), "foreign"),
+    );
+    let mut held = Vec::new();
+    for (key, expected) in [
         (&b"42"[..], "42"),
         (b"\0\0\0\x2a", "0000002a"),
         (b"\0\0\0\xc8", "000000c8"),
-    ];
-    let events = keys.map(|(key, _)| {
-        let record = Record::new(name, "{}").key(key);
-        event
-            .into_iter()
-            .fold(record, |record, (header, value)| record.header(header, value))
-    });
-    for record in events.into_iter().chain([Record::new(name, "hello")]) {
-        let _ = producer.send(record).await.unwrap();
+        (b"", "other"),
+    ] {
+        send_event(&producer, "foreign", key, 0).await;
+        let delivery = receive(&mut subscriber).await;
+        assert_eq!(delivery.message.unwrap().key, expected);
+        held.push(delivery.receipt);
     }
-    producer.close().await.unwrap();
-
-    let mut subscriber = subscribe(options(&network), name);
-    let mut receipts = Vec::new();
-    for (_, key) in keys {
-        let readable = receive(&mut subscriber).await;
-        assert_eq!(readable.message.unwrap().key, key);
-        receipts.push(readable.receipt);
-    }
-    let delivery = receive(&mut subscriber).await;
-    let unreadable = delivery.message.unwrap_err();
-    assert!(unreadable.id.starts_with("foreign/0/3 "), "{}", unreadable.id);
-    assert_eq!(&*unreadable.payload, &b"hello"[..]);
-    assert!(unreadable.reason.contains("has no id"), "{unreadable}");
-    drop(delivery.receipt);
+    send(&producer, "foreign", b"a", &[("ce_id", b"\xff")], "").await;
+    let unreadable = receive(&mut subscriber).await.message.unwrap_err();
+    assert!(unreadable.id.starts_with("foreign/0/4 "), "{}", unreadable.id);
+    assert_eq!(unreadable.reason, "the header ce_id is not text");
+    // The receipt is dropped, and the redelivery has the same id.
     assert_eq!(receive(&mut subscriber).await.message, Err(unreadable));
 }
 
 #[tokio::test]
-async fn unreadable_records_at_a_reused_offset_have_different_ids() {
-    let mut ids = Vec::new();
-    for payload in ["old", "new"] {
-        let broker = FakeBroker::start().await.unwrap();
-        broker.create_topic("orders", 1);
-        let client = Kafka::builder(broker.bootstrap_servers())
-            .connect()
-            .await
-            .unwrap();
-        let producer = client.producer().build().await.unwrap();
-        let _ = producer.send(Record::new("orders", payload)).await.unwrap();
-        producer.close().await.unwrap();
-        let mut options = KafkaOptions::new(broker.bootstrap_servers());
-        options.start = Some(Start::First);
-        let delivery = receive(&mut subscribe(options, "orders")).await;
-        ids.push(delivery.message.unwrap_err().id);
+async fn only_committed_transactions_are_delivered_and_their_markers_are_no_loss() {
+    let name = "transactions";
+    create_topic(name, 1).await;
+    let producer = producer(&[("transactional.id", name), ("transaction.timeout.ms", "600000")]);
+    producer.init_transactions(TIMEOUT).unwrap();
+    let mut subscriber = subscribe(options(), name);
+    let mut last = 0;
+    for (n, commits) in [(9, false), (0, true), (9, false), (1, true), (9, false)] {
+        producer.begin_transaction().unwrap();
+        last = send_event(&producer, name, b"a", n).await;
+        let ended = if commits {
+            producer.commit_transaction(TIMEOUT)
+        } else {
+            producer.abort_transaction(TIMEOUT)
+        };
+        ended.unwrap();
     }
-    assert_ne!(ids[0], ids[1]);
-}
+    settle_in_order(0..2, &mut subscriber).await;
+    // After the aborted record and its marker.
+    until_committed(name, last + 2).await;
+    subscriber.close().await;
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nothing_confirmed_is_lost_or_out_of_order_when_connections_are_cut() {
-    let (name, network) = ("cut", network().await);
-    create_topic(name, 4).await;
-    let publisher = KafkaPublisher::new(options(&network));
-    let subscriber = subscribe(options(&network), name);
-    guarantees::nothing_confirmed_is_lost_or_out_of_order(150, 3, name, publisher, subscriber, move || {
-        network.cut()
-    })
-    .await;
+    delete_records(name, last + 2).await;
+    publish(&publisher(), &message(name, "a", 2)).await;
+    assert_eq!(number(&receive(&mut subscribe(options(), name)).await), 2);
 }
 
 #[tokio::test]
-async fn a_backlog_is_fetched_once() {
-    let broker = FakeBroker::start().await.unwrap();
-    broker.create_topic("orders", 1);
-    let mut options = KafkaOptions::new(broker.bootstrap_servers());
-    options.start = Some(Start::First);
-    // The subscriber does not fetch while the test holds a receipt.
-    options.prefetch = 1;
-    let publisher = KafkaPublisher::new(options.clone());
-    // More than the client's default buffer of 500 records.
-    let backlog: Vec<_> = (0..600).map(|n| message("orders", "a", n)).collect();
-    join_all(backlog.iter().map(|message| publish(&publisher, message))).await;
-
-    let mut subscriber = subscribe(options, "orders");
-    let mut delivery = receive(&mut subscriber).await;
-    let fetches = broker.request_count(ApiKey::Fetch);
-    for _ in 1..backlog.len() {
-        subscriber.acknowledge(vec![delivery.receipt]).await.unwrap();
-        delivery = receive(&mut subscriber).await;
-    }
-    assert_eq!(broker.request_count(ApiKey::Fetch), fetches);
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_closed_subscriber_has_left_its_group_before_the_process_exits() {
-    let (name, network) = ("closed", network().await);
-    create_topic(name, 1).await;
-    let publisher = KafkaPublisher::new(options(&network));
-    publish(&publisher, &message(name, "a", 0)).await;
-    let first = options(&network);
-    let process = async move {
-        let mut first = subscribe(first, name);
-        let receipt = receive(&mut first).await.receipt;
-        first.acknowledge(vec![receipt]).await.unwrap();
-        first.close().await;
-    };
-    // Dropping this runtime cancels its tasks, as a process exit does.
-    let runtime = || {
-        tokio::runtime::Builder::new_current_thread()
-            .enable_all()
-            .build()
-            .unwrap()
-    };
-    tokio::task::spawn_blocking(move || runtime().block_on(process))
-        .await
-        .unwrap();
+async fn the_gaps_of_a_compacted_topic_are_no_loss() {
+    let name = "compacted";
+    let settings = [
+        ("cleanup.policy", "compact"),
+        ("segment.ms", "1"),
+        ("min.cleanable.dirty.ratio", "0"),
+    ];
+    admin::create_topic(&SERVER.address(), name, 1, 1, &settings).await;
+    let (producer, mut first) = (producer(&[]), subscribe(options(), name));
+    until_committed(name, 0).await;
+    send_event(&producer, name, b"a", 0).await;
+    settle_in_order(0..1, &mut first).await;
     until_committed(name, 1).await;
+    first.close().await;
 
-    publish(&publisher, &message(name, "a", 1)).await;
-    assert_eq!(number(&receive(&mut subscribe(options(&network), name)).await), 1);
+    for (key, n) in [(b"a", 9), (b"a", 9), (b"a", 1), (b"b", 2)] {
+        send_event(&producer, name, key, n).await;
+    }
+    until(async || {
+        // Closes the active segment, which is never compacted.
+        send_event(&producer, name, b"c", 3).await;
+        reader(name, 0).recv().await.unwrap().offset() == 3
+    })
+    .await;
+    settle_in_order(1..3, &mut subscribe(options(), name)).await;
 }

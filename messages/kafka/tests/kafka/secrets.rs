@@ -1,91 +1,194 @@
-//! Passwords and certificates.
+//! Passwords, tokens, certificates and permissions.
 
 use std::fs;
-use std::time::Duration;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::{Duration, SystemTime};
 
-use krafka::testing::FakeBroker;
-use local_processes::make_certificates;
-use unanimo_messages::{PublishError, Publisher as _};
-use unanimo_messages_kafka::{KafkaOptions, KafkaPublisher, SaslMechanism, Start};
+use base64::Engine as _;
+use base64::prelude::BASE64_URL_SAFE_NO_PAD;
+use local_processes::{KafkaBroker, KafkaListener};
+use unanimo_messages::Publisher as _;
+use unanimo_messages_kafka::{
+    KafkaOptions, KafkaPublisher, KafkaSubscriber, SaslMechanism, Token, TokenProvider,
+};
 
-use crate::network::KafkaProxy;
-use crate::outcomes::publish_until;
+use crate::orders::until;
 use crate::passwords::{wait_for_delivery, wait_for_error};
-use crate::server::{SERVER, create_topic, subscribe};
+use crate::server::{SERVER, create_topic, options_at, subscribe, until_outcome};
 use crate::support::message;
-use crate::tls::acceptor;
+
+/// The options of the broker's user, whose password is in a file with this name.
+fn login(listener: KafkaListener, file: &str, password: &str) -> KafkaOptions {
+    let file = SERVER.folder().join(file);
+    fs::write(&file, format!("{password}\n")).unwrap();
+    KafkaOptions {
+        user: Some(KafkaBroker::USER.to_owned()),
+        password_file: Some(file),
+        ..options_at(&SERVER.address_of(listener))
+    }
+}
+
+/// A JSON web token without a signature, which the broker accepts.
+fn token(expires_at: SystemTime) -> String {
+    let seconds = expires_at
+        .duration_since(SystemTime::UNIX_EPOCH)
+        .unwrap()
+        .as_secs();
+    let parts = [
+        r#"{"alg":"none"}"#.to_owned(),
+        format!(r#"{{"sub":"shop","exp":{seconds}}}"#),
+    ];
+    let [header, claims] = parts.map(|part| BASE64_URL_SAFE_NO_PAD.encode(part));
+    format!("{header}.{claims}.")
+}
 
 #[tokio::test]
-async fn a_changed_password_needs_no_restart() {
-    let broker = FakeBroker::start().await.unwrap();
-    broker.create_topic("orders", 1);
-    broker.require_sasl_plain("ann", "first one");
-    let file = SERVER.folder().join("password");
-    fs::write(&file, "first one\n").unwrap();
-    let mut options = KafkaOptions::new(broker.bootstrap_servers());
-    options.user = Some("ann".to_owned());
-    options.password_file = Some(file.clone());
-    options.mechanism = SaslMechanism::Plain;
-    // The client retries with the old password until this timeout.
-    options.confirm_timeout = Duration::from_secs(10);
-    options.start = Some(Start::First);
-    let publisher = KafkaPublisher::new(options.clone());
-    publish_until(&publisher, Result::is_ok).await;
-    let mut subscriber = subscribe(options, "orders");
-    wait_for_delivery(&mut subscriber).await;
+async fn each_mechanism_logs_in_and_a_changed_secret_needs_no_restart() {
+    let bearer = token(SystemTime::now() + Duration::from_secs(3600));
+    for (topic, mechanism, secret) in [
+        ("plain", SaslMechanism::Plain, KafkaBroker::PASSWORD),
+        ("scram-256", SaslMechanism::ScramSha256, KafkaBroker::PASSWORD),
+        ("scram-512", SaslMechanism::ScramSha512, KafkaBroker::PASSWORD),
+        ("bearer", SaslMechanism::OAuthBearer, &bearer),
+    ] {
+        create_topic(topic, 1).await;
+        let options = KafkaOptions {
+            mechanism,
+            ..login(KafkaListener::SaslPlaintext, topic, "hush")
+        };
+        let (publisher, sent) = (KafkaPublisher::new(options.clone()), message(topic, "a", 1));
+        let refusal = until_outcome(&publisher, &sent, Some("check the credentials")).await;
+        assert!(!refusal.contains("hush"), "{refusal}");
+        let mut subscriber = subscribe(options, topic);
+        wait_for_error(&mut subscriber, "check the credentials").await;
+        fs::write(SERVER.folder().join(topic), secret).unwrap();
+        until_outcome(&publisher, &sent, None).await;
+        wait_for_delivery(&mut subscriber).await;
+    }
+}
 
-    broker.require_sasl_plain("ann", "second");
-    broker.crash(0);
-    broker.restart(0);
-    let is_refused = |outcome: &Result<(), PublishError>| matches!(outcome, Err(PublishError::Unavailable { reason }) if reason.contains("check the credentials"));
-    publish_until(&publisher, is_refused).await;
-    wait_for_error(&mut subscriber, "check the credentials").await;
-    fs::write(&file, "second").unwrap();
-    publish_until(&publisher, Result::is_ok).await;
-    wait_for_delivery(&mut subscriber).await;
+#[tokio::test]
+async fn a_provider_renews_tokens_that_expire() {
+    create_topic("renewed", 1).await;
+    let calls = Arc::new(AtomicUsize::new(0));
+    let provider = TokenProvider::new({
+        let calls = Arc::clone(&calls);
+        move || {
+            let call = calls.fetch_add(1, Ordering::Relaxed);
+            let expires_at = SystemTime::now() + Duration::from_secs(4);
+            async move {
+                match call {
+                    0 => Err("the issuer is down".into()),
+                    _ => Ok(Token::new(token(expires_at), Some(expires_at))),
+                }
+            }
+        }
+    });
+    let options = KafkaOptions {
+        token_provider: Some(provider),
+        ..options_at(&SERVER.address_of(KafkaListener::SaslPlaintext))
+    };
+    let (publisher, sent) = (KafkaPublisher::new(options.clone()), message("renewed", "a", 1));
+    assert!(
+        publisher
+            .publish(&sent)
+            .await
+            .unwrap_err()
+            .to_string()
+            .contains("the issuer is down")
+    );
+    until_outcome(&publisher, &sent, None).await;
+    // By then the token of the first login has expired.
+    let first = calls.load(Ordering::Relaxed);
+    until(async || calls.load(Ordering::Relaxed) >= first + 3).await;
+    until_outcome(&publisher, &sent, None).await;
+    wait_for_delivery(&mut subscribe(options, "renewed")).await;
 }
 
 #[tokio::test]
 async fn brokers_and_clients_authenticate_with_certificates() {
     create_topic("secure", 1).await;
-    let root_folder = SERVER.folder();
-    make_certificates(root_folder).unwrap();
     // Some editors add a byte order mark.
-    let authorities = root_folder.join("trusted/ca.crt");
-    let pem = std::fs::read_to_string(&authorities).unwrap();
-    std::fs::write(&authorities, format!("\u{feff}{pem}")).unwrap();
-    for (verifies_clients, cases) in [
+    let authorities = SERVER.folder().join("trusted/ca.crt");
+    fs::write(
+        &authorities,
+        format!("\u{feff}{}", fs::read_to_string(&authorities).unwrap()),
+    )
+    .unwrap();
+    let (with_password, mutual) = (
+        login(KafkaListener::SaslSsl, "secure", KafkaBroker::PASSWORD),
+        options_at(&SERVER.address_of(KafkaListener::Ssl)),
+    );
+    for (options, host, folder, expected) in [
+        (&with_password, "localhost", "trusted", None),
         (
-            false,
-            [
-                ("localhost", "trusted", None),
-                ("127.0.0.1", "trusted", Some("not valid for")),
-                ("localhost", "untrusted", Some("invalid peer certificate")),
-                ("localhost", "none", Some("has neither ca.crt nor tls.crt")),
-            ],
+            &with_password,
+            "127.0.0.1",
+            "trusted",
+            Some("certificate verify failed"),
         ),
         (
-            true,
-            [
-                ("localhost", "mutual", None),
-                ("localhost", "trusted", Some("Kafka at localhost")),
-                ("localhost", "untrusted", Some("invalid peer certificate")),
-                ("127.0.0.1", "mutual", Some("not valid for")),
-            ],
+            &with_password,
+            "localhost",
+            "untrusted",
+            Some("certificate verify failed"),
         ),
+        (
+            &with_password,
+            "localhost",
+            "none",
+            Some("has neither ca.crt nor tls.crt"),
+        ),
+        (&mutual, "localhost", "mutual", None),
+        (&mutual, "localhost", "trusted", Some("Kafka at localhost")),
     ] {
-        let tls = acceptor(root_folder, verifies_clients);
-        let network = KafkaProxy::start(&SERVER, Some(tls)).await;
-        for (host, folder, expected) in cases {
-            let mut options = KafkaOptions::new(network.address.replace("localhost", host));
-            options.tls = true;
-            options.certificates = Some(root_folder.join(folder));
-            let published = KafkaPublisher::new(options)
-                .publish(&message("secure", "a", 1))
-                .await;
-            let error = published.err().map(|error| error.to_string()).unwrap_or_default();
-            let is_expected = expected.map_or(error.is_empty(), |text| error.contains(text));
-            assert!(is_expected, "{host} {folder}: {error}");
-        }
+        let options = KafkaOptions {
+            servers: options.servers.replace("localhost", host),
+            tls: true,
+            certificates: Some(SERVER.folder().join(folder)),
+            ..options.clone()
+        };
+        until_outcome(
+            &KafkaPublisher::new(options),
+            &message("secure", "a", 1),
+            expected,
+        )
+        .await;
     }
+}
+
+#[tokio::test]
+async fn a_missing_permission_is_reported_with_its_remedy() {
+    let name = "private";
+    create_topic(name, 1).await;
+    let allow = |arguments: &str| {
+        let arguments = format!("--add --allow-principal User:shop {arguments}");
+        SERVER
+            .run_tool(
+                "org.apache.kafka.tools.AclCommand",
+                &Vec::from_iter(arguments.split(' ')),
+            )
+            .unwrap();
+    };
+    // The first ACL of a resource denies all other operations on it.
+    allow("--operation Describe --topic private --group private");
+    let options = login(KafkaListener::SaslPlaintext, name, KafkaBroker::PASSWORD);
+    let (publisher, sent) = (KafkaPublisher::new(options.clone()), message(name, "a", 1));
+    // A new publisher each time, because the first check may precede the ACL.
+    until(async || KafkaPublisher::new(options.clone()).publish(&sent).await.is_err()).await;
+    until_outcome(
+        &publisher,
+        &sent,
+        Some("--operation DescribeConfigs --topic private"),
+    )
+    .await;
+    wait_for_error(&mut subscribe(options.clone(), name), "--operation Read --group").await;
+    wait_for_error(
+        &mut KafkaSubscriber::new(options, name, "public"),
+        "Read to subscribe",
+    )
+    .await;
+    allow("--operation DescribeConfigs --operation Write --topic private");
+    until_outcome(&publisher, &sent, None).await;
 }

@@ -1,21 +1,22 @@
 //! Offsets in the service's database.
 
+use std::fs;
 use std::sync::LazyLock;
 
-use krafka::admin::{DeleteRecordsOptions, TopicPartition};
+use base64::Engine as _;
+use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use local_processes::PostgresServer;
 use tokio::time::timeout;
 use unanimo_messages::{
     Connection as _, Database as _, Delivery, Inbox, PostgresConnector, Subscriber as _,
     create_consumer_tables,
 };
-use unanimo_messages_kafka::{KafkaOptions, KafkaPublisher, KafkaReceipt, KafkaSubscriber};
+use unanimo_messages_kafka::{KafkaOptions, KafkaReceipt, KafkaSubscriber};
 
-use crate::log;
-use crate::network::KafkaProxy;
-use crate::outcomes::publish;
-use crate::server::{client, create_topic, network, options, until_committed};
-use crate::support::{TIMEOUT, fresh_folder, message, next_delivery, number, receive};
+use crate::server::{
+    SERVER, create_filled_topic, delete_records, next_number, options, until_committed, until_stopped,
+};
+use crate::support::{TIMEOUT, fresh_folder, next_delivery, number, receive};
 
 static POSTGRES: LazyLock<PostgresServer> =
     LazyLock::new(|| PostgresServer::start(&fresh_folder(), &[]).unwrap());
@@ -39,23 +40,16 @@ struct Service {
     database: PostgresConnector,
     inbox: Inbox,
     options: KafkaOptions,
-    _network: KafkaProxy,
 }
 
 impl Service {
     async fn new(name: &'static str) -> Self {
-        let network = network().await;
-        create_topic(name, 1).await;
-        let publisher = KafkaPublisher::new(options(&network));
-        for n in 0..5 {
-            publish(&publisher, &message(name, &n.to_string(), n)).await;
-        }
+        create_filled_topic(name, 5).await;
         Self {
             name,
             database: create_schema(name).await,
             inbox: Inbox::new(name),
-            options: options(&network),
-            _network: network,
+            options: options(),
         }
     }
 
@@ -75,14 +69,6 @@ impl Service {
         let message = delivery.message.as_ref().unwrap();
         self.inbox.once(&mut sql, message).await.unwrap();
         sql.commit().await.unwrap();
-    }
-
-    /// Removes the first messages from the topic, as its retention does.
-    async fn remove_messages(&self, count: i64) {
-        let removed = [(TopicPartition::new(self.name, 0), count)];
-        let admin = client().await.admin();
-        let done = admin.delete_records(removed, DeleteRecordsOptions::default());
-        assert!(done.await.unwrap().into_values().all(|done| done.is_ok()));
     }
 
     /// Handles all five messages, and restores a backup of the offsets that was taken after the first message.
@@ -117,13 +103,13 @@ async fn the_next_member_seeks_to_the_first_message_without_effects() {
     }
     // Nothing is acknowledged, so the group's offset stays 0.
     until_committed("sought", 0).await;
-    drop(first);
+    first.close().await;
     let mut second = service.subscribe("sought");
     let delivery = receive(&mut second).await;
     assert_eq!(number(&delivery), 2);
     until_committed("sought", 2).await;
     service.commit(&delivery).await;
-    drop(second);
+    second.close().await;
 
     // The database has the offsets, so the group needs no `start` option even if Kafka has none, for example after they expire.
     service.options.start = None;
@@ -132,15 +118,19 @@ async fn the_next_member_seeks_to_the_first_message_without_effects() {
 }
 
 #[tokio::test]
-async fn a_loss_is_reported_before_the_first_offset_is_stored() {
-    log::start();
-    let service = Service::new("migrated").await;
-    let subscriber = KafkaSubscriber::new(service.options.clone(), "migrated", "migrated");
-    until_committed("migrated", 0).await;
-    drop(subscriber);
-    service.remove_messages(3).await;
-    assert_eq!(number(&receive(&mut service.subscribe("migrated")).await), 3);
-    assert_eq!(log::lines(&["messages lost", "migrated"]), 1);
+async fn a_partition_is_stored_under_the_id_of_its_topic() {
+    let service = Service::new("named").await;
+    next_number(&mut service.subscribe("named")).await;
+    let metadata = fs::read_to_string(SERVER.folder().join("data/named-0/partition.metadata")).unwrap();
+    let id = BASE64_URL_SAFE_NO_PAD
+        .decode(metadata.split_once("topic_id: ").unwrap().1.trim())
+        .unwrap();
+    let sql = service.database.connect().await.unwrap();
+    let stored = sql
+        .query_one("select log from unanimo_inbox_offsets", &[])
+        .await
+        .unwrap();
+    assert_eq!(stored.get::<_, String>(0), format!("named/{}/0", hex::encode(id)));
 }
 
 #[tokio::test]
@@ -151,13 +141,14 @@ async fn a_restored_database_gets_the_messages_since_its_backup() {
 }
 
 #[tokio::test]
-async fn messages_deleted_since_a_backup_are_reported_as_lost() {
-    log::start();
+async fn messages_deleted_since_a_backup_stop_the_subscriber() {
     let service = Service::new("outdated").await;
     service.restore_backup().await;
-    service.remove_messages(3).await;
-    assert_eq!(number(&receive(&mut service.subscribe("outdated")).await), 3);
-    assert_eq!(log::lines(&["messages lost", "outdated"]), 1);
+    delete_records("outdated", 3).await;
+    let reason = until_stopped(&mut service.subscribe("outdated")).await;
+    assert!(reason.contains("offsets 1 to 2"), "{reason}");
+    // The database keeps the subscription stopped when the group's offsets have expired.
+    until_stopped(&mut service.subscribe("outdated-and-expired")).await;
 }
 
 #[tokio::test]

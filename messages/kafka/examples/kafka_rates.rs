@@ -1,0 +1,32 @@
+//! Measures how fast a relay sends an outbox to a local Kafka broker: `cargo run --release -p unanimo-messages-kafka --example
+//! kafka_rates -- [SECONDS [BACKLOG]] [--loads] [--json]`
+
+#[allow(clippy::unwrap_used)]
+#[path = "../tests/kafka/admin.rs"]
+mod admin;
+#[path = "../../examples/rates/mod.rs"]
+mod rates;
+
+use local_processes::KafkaBroker;
+use unanimo_messages::BoxError;
+use unanimo_messages_kafka::{KafkaOptions, KafkaPublisher, KafkaSubscriber, Start};
+
+#[tokio::main]
+async fn main() -> Result<(), BoxError> {
+    let options = rates::Options::parse()?;
+    let folder = std::env::temp_dir().join(format!("unanimo-relay-rates-{}", std::process::id()));
+    // The default limit is a little too low for a payload of 1 MiB with its headers.
+    let settings = [
+        ("message.max.bytes", "2097152"),
+        ("group.initial.rebalance.delay.ms", "0"),
+    ];
+    let server = KafkaBroker::start(&folder, &settings)?;
+    let mut kafka = KafkaOptions::new(server.address());
+    kafka.start = Some(Start::First);
+    let connect = async |topic: &str| -> Result<_, BoxError> {
+        admin::create_topic(&kafka.servers, topic, 4, 1, &[]).await;
+        Ok(KafkaPublisher::new(kafka.clone()))
+    };
+    let subscribe = |topic: &str| Ok(KafkaSubscriber::new(kafka.clone(), topic, topic));
+    rates::measure("Kafka", &options, connect, subscribe).await
+}

@@ -1,0 +1,123 @@
+//! The name of a topic, and the settings with which it loses messages that it has confirmed.
+
+use std::collections::HashMap;
+
+use rdkafka::error::RDKafkaErrorCode as Code;
+use unanimo_messages::broker::{Failure, refuse_setting};
+
+use crate::failure::topic_failure;
+
+/// Kafka's maximum length of a topic's name.
+const MAX_NAME: usize = 249;
+
+/// The name by which the environment accepts topics whose settings cannot be read.
+const HIDDEN: &str = "topic_settings";
+
+/// Refuses a topic whose name Kafka does not accept.
+pub(crate) fn check_name(topic: &str) -> Result<(), Failure> {
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
+    if (1..=MAX_NAME).contains(&topic.len()) && !matches!(topic, "." | "..") && topic.chars().all(is_allowed)
+    {
+        return Ok(());
+    }
+    Err(Failure::Refused(format!(
+        "{topic:?} cannot be a topic of Kafka: use at most {MAX_NAME} letters, digits, dots, underscores and hyphens"
+    )))
+}
+
+/// Refuses a topic that can lose a confirmed message. Names all such settings at once. `settings` is the broker's answer.
+pub(crate) fn check_settings(
+    topic: &str,
+    replicas: usize,
+    settings: Result<HashMap<String, String>, Code>,
+) -> Result<(), Failure> {
+    let settings = match settings {
+        Ok(settings) => settings,
+        Err(Code::TopicAuthorizationFailed) => {
+            let problem = format!(
+                "the user may not read the settings of the Kafka topic {topic}, which could lose messages. Run kafka-acls.sh --add \
+                 --allow-principal User:NAME --operation DescribeConfigs --topic {topic}"
+            );
+            return refuse_setting(HIDDEN, &problem);
+        }
+        Err(code) => return Err(topic_failure(code, topic)),
+    };
+    let refusals = unsafe_settings(replicas, &settings).filter_map(|Rule { name, safe, loss, .. }| {
+        let problem = format!(
+            "the Kafka topic {topic} has {name}={}, so {loss}. Run kafka-configs.sh --alter --topic {topic} --add-config {name}={safe}",
+            settings[name]
+        );
+        refuse_setting(name, &problem).err()
+    });
+    let refusals: Vec<String> = refusals.map(|failure| failure.to_string()).collect();
+    match refusals.is_empty() {
+        true => Ok(()),
+        false => Err(Failure::Unavailable(refusals.join("; "))),
+    }
+}
+
+struct Rule {
+    name: &'static str,
+    /// Judges the setting's value, given the number of replicas.
+    is_unsafe: fn(&str, usize) -> bool,
+    loss: &'static str,
+    safe: &'static str,
+}
+
+/// A topic with a single replica has no failover, so the last two settings do not matter to it.
+const RULES: [Rule; 4] = [
+    Rule {
+        name: "cleanup.policy",
+        is_unsafe: |value, _| value.contains("compact"),
+        loss: "a later message of a key removes unread ones",
+        safe: "delete",
+    },
+    Rule {
+        name: "retention.bytes",
+        is_unsafe: |value, _| !value.starts_with('-'),
+        loss: "new messages push out unread ones",
+        safe: "-1",
+    },
+    Rule {
+        name: "unclean.leader.election.enable",
+        is_unsafe: |value, replicas| replicas > 1 && value == "true",
+        loss: "a replica that lacks confirmed messages may become the leader",
+        safe: "false",
+    },
+    Rule {
+        name: "min.insync.replicas",
+        is_unsafe: |value, replicas| replicas > 1 && value == "1",
+        loss: "a message is confirmed when only one of its replicas has it",
+        safe: "2",
+    },
+];
+
+fn unsafe_settings(replicas: usize, settings: &HashMap<String, String>) -> impl Iterator<Item = Rule> {
+    let applies = move |rule: &Rule| {
+        settings
+            .get(rule.name)
+            .is_some_and(|value| (rule.is_unsafe)(value, replicas))
+    };
+    RULES.into_iter().filter(applies)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn topic_names_follow_the_rules_of_kafka() {
+        let long = "a".repeat(MAX_NAME + 1);
+        for (name, is_valid) in [
+            ("shop.Orders_2-b", true),
+            ("", false),
+            ("..", false),
+            ("two words", false),
+            ("bestellungen/ä", false),
+            (&long[1..], true),
+            (long.as_str(), false),
+        ] {
+            assert_eq!(check_name(name).is_ok(), is_valid, "{name}");
+        }
+    }
+}
