@@ -9,6 +9,15 @@ pub(crate) struct Order {
 }
 
 impl Order {
+    /// The order of a lease that begins when every delivery up to this number is acknowledged. If the next number follows it, no earlier
+    /// message can be missing, so the reader need not wait for its whole prefetch to find that out.
+    pub(crate) fn after_acknowledged(last: u64) -> Self {
+        Self {
+            last: Some(last),
+            is_intact: true,
+        }
+    }
+
     /// Checks the number of a delivery. A gap means that a delivery was lost in transit: the server will redeliver it after later messages.
     pub(crate) fn record(&mut self, number: u64) {
         let has_gap = self.last.is_some_and(|last| number != last + 1);
@@ -31,5 +40,14 @@ mod tests {
         assert!(order.is_intact);
         order.record(10);
         assert!(!order.is_intact);
+    }
+
+    #[test]
+    fn only_the_next_delivery_continues_an_acknowledged_one() {
+        for (number, is_intact) in [(7, false), (8, true), (9, false)] {
+            let mut order = Order::after_acknowledged(7);
+            order.record(number);
+            assert_eq!(order.is_intact, is_intact, "{number}");
+        }
     }
 }

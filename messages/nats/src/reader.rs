@@ -149,7 +149,11 @@ impl Reader {
         let mut failed = pin!(connection.until_failure(&[".API.CONSUMER.MSG.NEXT", "$JS.ACK"]));
         let mut cursor = is_dedicated(&stream, &self.source.topic).then(|| Cursor::new(&stream, info));
         let mut request = Request::send(&connection, &consumer).await?;
-        let (mut order, mut last_received) = (Order::default(), Instant::now());
+        let mut order = match info.num_ack_pending == 0 && self.reorder_buffer.is_empty() {
+            true => Order::after_acknowledged(delivery),
+            false => Order::default(),
+        };
+        let mut last_received = Instant::now();
         loop {
             let is_waiting = !order.is_intact && !self.reorder_buffer.is_empty();
             let message = tokio::select! {
