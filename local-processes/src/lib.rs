@@ -7,8 +7,8 @@
 //! if the process is killed.
 //!
 //! A [`Server`] is a private database server, [`PostgresServer`] or [`MariaDbServer`] (also for MySQL), or a private broker:
-//! [`KafkaBroker`], [`NatsServer`], [`RabbitMqServer`], [`RedisServer`] or [`SqsServer`]. A [`PrometheusServer`] scrapes the metrics of the
-//! processes, and a [`DebeziumServer`] streams a database's changes to Kafka.
+//! [`KafkaBroker`], [`NatsServer`], [`PubSubServer`], [`RabbitMqServer`], [`RedisServer`] or [`SqsServer`]. A [`PrometheusServer`] scrapes
+//! the metrics of the processes, and a [`DebeziumServer`] streams a database's changes to Kafka.
 //!
 //! Left out: status queries and fault injection.
 
@@ -43,6 +43,7 @@ pub use servers::nats::NatsServer;
 pub use servers::pgbouncer::PgBouncerServer;
 pub use servers::postgres::PostgresServer;
 pub use servers::prometheus::PrometheusServer;
+pub use servers::pubsub::PubSubServer;
 pub use servers::rabbitmq::RabbitMqServer;
 pub use servers::redis::RedisServer;
 pub use servers::server::Server;

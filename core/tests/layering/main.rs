@@ -7,7 +7,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The crates of the workspace, each with its allowed dependencies in the workspace.
-const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 27] = [
+const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 28] = [
     ("unanimo-core", &[]),
     // No dependency on drivers, wire format or disk, so that it compiles in seconds.
     ("unanimo-simulation", &["unanimo-core"]),
@@ -125,6 +125,7 @@ const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 27] = [
             "unanimo-messages",
             "unanimo-messages-kafka",
             "unanimo-messages-nats",
+            "unanimo-messages-pubsub",
             "unanimo-messages-rabbitmq",
             "unanimo-messages-redis",
             "unanimo-messages-sqs",

@@ -8,6 +8,7 @@ pub(crate) mod nats;
 pub(crate) mod pgbouncer;
 pub(crate) mod postgres;
 pub(crate) mod prometheus;
+pub(crate) mod pubsub;
 pub(crate) mod python;
 pub(crate) mod rabbitmq;
 pub(crate) mod redis;

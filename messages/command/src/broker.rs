@@ -8,6 +8,8 @@ use unanimo_messages::{BoxError, Message, PublishError, Publisher};
 use unanimo_messages_kafka::{KafkaOptions, KafkaPublisher};
 #[cfg(feature = "nats")]
 use unanimo_messages_nats::{NatsOptions, NatsPublisher};
+#[cfg(feature = "pubsub")]
+use unanimo_messages_pubsub::{PubSubOptions, PubSubPublisher};
 #[cfg(feature = "rabbitmq")]
 use unanimo_messages_rabbitmq::{RabbitMqOptions, RabbitMqPublisher};
 #[cfg(feature = "redis")]
@@ -18,17 +20,22 @@ use unanimo_messages_sqs::{SqsOptions, SqsPublisher};
 use crate::database::url;
 #[cfg(feature = "kafka")]
 use crate::kafka;
+#[cfg(feature = "pubsub")]
+use crate::pubsub;
 #[cfg(feature = "sqs")]
 use crate::sqs;
 
 #[cfg(not(any(
     feature = "kafka",
     feature = "nats",
+    feature = "pubsub",
     feature = "rabbitmq",
     feature = "redis",
     feature = "sqs"
 )))]
-compile_error!("a relay needs a broker: enable one of the features kafka, nats, rabbitmq, redis and sqs");
+compile_error!(
+    "a relay needs a broker: enable one of the features kafka, nats, pubsub, rabbitmq, redis and sqs"
+);
 
 #[derive(Args)]
 pub(crate) struct BrokerArguments {
@@ -39,6 +46,9 @@ pub(crate) struct BrokerArguments {
     /// Kafka's URL may name several brokers, HOST:PORT,HOST:PORT, and end in ?sasl.mechanism=PLAIN, SCRAM-SHA-256 or OAUTHBEARER. The URL
     /// for SQS is sqs://REGION, and the credentials come from the same sources as for AWS's own tools, such as AWS_ACCESS_KEY_ID and
     /// AWS_SECRET_ACCESS_KEY. Profiles with SSO, aws login or credential_process are not supported.
+    ///
+    /// The URL for Google Pub/Sub is pubsub://REGION/PROJECT. It uses Application Default Credentials, or the emulator in
+    /// PUBSUB_EMULATOR_HOST.
     #[arg(long, value_name = "URL")]
     broker: Option<String>,
     /// A file with the broker's password; for SQS it contains ACCESS_KEY_ID:SECRET_ACCESS_KEY. It is read for each connection.
@@ -69,6 +79,8 @@ pub(crate) enum Broker {
     Kafka(KafkaPublisher),
     #[cfg(feature = "nats")]
     Nats(NatsPublisher),
+    #[cfg(feature = "pubsub")]
+    PubSub(PubSubPublisher),
     #[cfg(feature = "rabbitmq")]
     RabbitMq(RabbitMqPublisher),
     #[cfg(feature = "redis")]
@@ -88,11 +100,13 @@ impl BrokerArguments {
             "tls" | "nats" => "nats",
             "amqps" | "amqp" => "rabbitmq",
             "rediss" | "redis" => "redis",
+            "pubsub" => "pubsub",
             "sqs" => "sqs",
             // The error does not quote the URL, which may contain a password.
             _ => {
                 return Err(
-                    "the broker's URL begins with none of tls://, nats://, amqps://, amqp://, rediss://, redis://, kafkas://, kafka://, sqs://"
+                    "the broker's URL begins with none of tls://, nats://, amqps://, amqp://, rediss://, redis://, kafkas://, kafka://, \
+                     pubsub://, sqs://"
                         .into(),
                 );
             }
@@ -115,6 +129,9 @@ impl BrokerArguments {
                     .into(),
             );
         }
+        if feature == "pubsub" && (password_file.is_some() || certificates.is_some()) {
+            return Err("--broker-password-file and --broker-certificates are not for Pub/Sub: set GOOGLE_APPLICATION_CREDENTIALS".into());
+        }
         let allow_plain_text = self.allow_plain_text;
         match feature {
             #[cfg(feature = "kafka")]
@@ -131,6 +148,8 @@ impl BrokerArguments {
                 domain: self.domain,
                 ..NatsOptions::new(url)
             }))),
+#[cfg(feature = "pubsub")]
+"pubsub" => Ok(Broker::PubSub(PubSubPublisher::new(PubSubOptions { allow_plain_text, ..pubsub::options(&url)? }))),
             #[cfg(feature = "rabbitmq")]
             "rabbitmq" => Ok(Broker::RabbitMq(RabbitMqPublisher::new(RabbitMqOptions {
                 password_file,
@@ -165,6 +184,8 @@ impl Publisher for Broker {
             Self::Kafka(publisher) => publisher.check(),
             #[cfg(feature = "nats")]
             Self::Nats(publisher) => publisher.check(),
+            #[cfg(feature = "pubsub")]
+            Self::PubSub(publisher) => publisher.check(),
             #[cfg(feature = "rabbitmq")]
             Self::RabbitMq(publisher) => publisher.check(),
             #[cfg(feature = "redis")]
@@ -180,6 +201,8 @@ impl Publisher for Broker {
             Self::Kafka(publisher) => publisher.publish(message).await,
             #[cfg(feature = "nats")]
             Self::Nats(publisher) => publisher.publish(message).await,
+            #[cfg(feature = "pubsub")]
+            Self::PubSub(publisher) => publisher.publish(message).await,
             #[cfg(feature = "rabbitmq")]
             Self::RabbitMq(publisher) => publisher.publish(message).await,
             #[cfg(feature = "redis")]

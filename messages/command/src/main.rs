@@ -11,6 +11,8 @@ mod letter;
 mod letters;
 mod operator;
 mod output;
+#[cfg(feature = "pubsub")]
+mod pubsub;
 mod relay;
 mod sagas;
 #[cfg(feature = "sqs")]

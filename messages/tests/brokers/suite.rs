@@ -45,6 +45,8 @@ pub(crate) trait Broker: Sized {
     const WRONG_URLS: &[&str];
     /// Whether the message of a dropped receipt is redelivered while the subscription lasts.
     const REDELIVERS_TO_SAME_SUBSCRIBER: bool = true;
+    /// Whether the server delivers the next message of a key only after the previous one is acknowledged.
+    const DELIVERS_ONE_MESSAGE_PER_KEY: bool = false;
     /// The number of messages for each of 16 keys while the server fails. Lower it for a slow server.
     const MESSAGES_PER_KEY: usize = 150;
     /// How often the server fails. Lower it for a server that starts slowly.
@@ -167,7 +169,19 @@ pub(crate) async fn unacknowledged_messages_are_redelivered_before_later_ones<B:
     let topic = "suite-again";
     let broker = B::create(topic).await;
     let (publisher, subscribe) = (broker.publisher(), || broker.subscriber());
-    guarantees::unacknowledged_messages_are_redelivered_before_later_ones(topic, &publisher, subscribe).await;
+    if !B::DELIVERS_ONE_MESSAGE_PER_KEY {
+        return guarantees::unacknowledged_messages_are_redelivered_before_later_ones(
+            topic, &publisher, subscribe,
+        )
+        .await;
+    }
+    for n in 0..10 {
+        publish(&publisher, &message(topic, "a", n)).await;
+    }
+    let mut first = subscribe();
+    let unacknowledged = guarantees::receive_nth(3, &mut first).await;
+    drop((first, unacknowledged));
+    guarantees::settle_in_order(3..10, &mut subscribe()).await;
 }
 
 pub(crate) async fn a_dropped_receipt_causes_redelivery<B: Broker>() {

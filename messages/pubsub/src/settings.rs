@@ -1,0 +1,115 @@
+//! The settings of topics and subscriptions with which Pub/Sub loses or reorders messages that it has confirmed.
+//!
+//! A topic stores nothing: Pub/Sub copies a message to each subscription, and confirms it even if there is none. So a publisher needs one
+//! safe subscription. It accepts unsafe ones beside that, because they may belong to readers with other needs, such as an export. Each
+//! subscriber checks its own.
+
+use google_cloud_gax::error::rpc::Code;
+use google_cloud_pubsub::model::{ExpirationPolicy, Subscription};
+use unanimo_messages::broker::{Failure, refuse_setting};
+
+use crate::connection::{Connection, RequestError};
+
+/// A subscription with safe settings.
+pub(crate) fn safe_subscription(name: &str, topic: &str) -> Subscription {
+    Subscription::new()
+        .set_name(name)
+        .set_topic(topic)
+        .set_enable_message_ordering(true)
+        // A policy without a period never expires.
+        .set_expiration_policy(ExpirationPolicy::new())
+}
+
+/// The operator's command that creates a [`safe_subscription`].
+pub(crate) fn create_command(name: &str, topic: &str) -> String {
+    format!(
+        "gcloud pubsub subscriptions create {name} --topic={topic} --enable-message-ordering --expiration-period=never"
+    )
+}
+
+/// Refuses a topic without a safe subscription.
+pub(crate) async fn check_topic(connection: &Connection, topic: &str) -> Result<(), Failure> {
+    let names = match connection.subscriptions_of(topic).await {
+        Ok(names) => names,
+        Err(error) => return refuse_unread(&error, topic),
+    };
+    let mut refusal = None;
+    for name in names {
+        let checked = match connection.subscription(&name).await {
+            Ok(subscription) => check_subscription(&subscription, topic),
+            Err(error) if error.code.is_none() => return refuse_unread(&error, &name),
+            Err(error) => refuse_unread(&error, &name),
+        };
+        let Err(failure) = checked else { return Ok(()) };
+        refusal.get_or_insert(failure);
+    }
+    if let Some(failure) = refusal {
+        return Err(failure);
+    }
+    let create = create_command("NAME", topic);
+    let problem = format!(
+        "{topic} has no subscription, so Pub/Sub drops each message. Start its subscriber, or run `{create}`"
+    );
+    refuse_setting("no_subscription", &problem)
+}
+
+/// Refuses a topic or subscription whose settings could not be read.
+pub(crate) fn refuse_unread(error: &RequestError, name: &str) -> Result<(), Failure> {
+    let failure = error.failure("read the settings of", name, "viewer");
+    match error.code {
+        Some(Code::PermissionDenied) => refuse_setting("subscription_settings", &failure.to_string()),
+        _ => Err(failure),
+    }
+}
+
+/// Refuses a subscription that loses or reorders the messages of this topic. Names all such settings at once.
+pub(crate) fn check_subscription(subscription: &Subscription, topic: &str) -> Result<(), Failure> {
+    let name = &subscription.name;
+    let create = create_command("NAME", topic);
+    let lasts = |policy: &ExpirationPolicy| policy.ttl.as_ref().is_none_or(|period| period.seconds() == 0);
+    // Only the ids are compared, because Pub/Sub may name a project by its id where the options have its number.
+    let is_attached =
+        !subscription.detached && subscription.topic.rsplit('/').next() == topic.rsplit('/').next();
+    let rules = [
+        (
+            "subscription_topic",
+            !is_attached,
+            format!(
+                "receives no messages of {topic}: it is detached, or its topic is deleted or another one. Replace it: `{create}`"
+            ),
+        ),
+        (
+            "enable_message_ordering",
+            !subscription.enable_message_ordering,
+            format!(
+                "delivers the messages of a key in any order, which cannot be changed. Replace it: `{create}`"
+            ),
+        ),
+        (
+            "dead_letter_policy",
+            subscription.dead_letter_policy.is_some(),
+            format!(
+                "moves a message to another topic after some deliveries, and later ones of its key overtake it. Run `gcloud pubsub \
+                 subscriptions update {name} --clear-dead-letter-policy`"
+            ),
+        ),
+        (
+            "expiration_policy",
+            !subscription.expiration_policy.as_ref().is_some_and(lasts),
+            format!(
+                "is deleted with its messages after a time without subscribers. Run `gcloud pubsub subscriptions update {name} \
+                 --expiration-period=never`"
+            ),
+        ),
+    ];
+    let refusals: Vec<String> = rules
+        .into_iter()
+        .filter(|(_, is_broken, _)| *is_broken)
+        .filter_map(|(setting, _, problem)| refuse_setting(setting, &format!("{name} {problem}")).err())
+        .map(|failure| failure.to_string())
+        .collect();
+    match refusals.is_empty() {
+        true => Ok(()),
+        false => Err(Failure::Unavailable(refusals.join("; "))),
+    }
+}

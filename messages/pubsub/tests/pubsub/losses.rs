@@ -1,0 +1,186 @@
+//! Topics and subscriptions that lose or reorder messages, and the permissions to see that.
+
+use google_cloud_pubsub::model::{DeadLetterPolicy, ExpirationPolicy};
+use local_processes::rerun_test;
+use unanimo_messages::Publisher as _;
+use unanimo_messages_pubsub::{PubSubOptions, PubSubSubscriber};
+
+use crate::guarantees::settle_in_order;
+use crate::orders::{Orders, until};
+use crate::outcomes::{assert_failure, outcome, publish, refusal, subscription_refusal};
+use crate::passwords::{wait_for_delivery, wait_for_error};
+use crate::server::{
+    create, create_subscription, create_topic, default_subscription, delete_subscription, options, publisher,
+    safe_subscription, subscriber,
+};
+use crate::support::message;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn after_googles_quick_start_messages_wait_until_the_subscription_is_replaced() {
+    let topic = "quick-start";
+    create_topic(topic).await;
+    create_subscription(default_subscription(topic, topic)).await;
+    let orders = Orders::send(topic, publisher()).await;
+    orders
+        .assert_waiting(&[topic, "--enable-message-ordering", "--expiration-period=never"])
+        .await;
+    delete_subscription(topic).await;
+    // The subscriber creates a safe one.
+    let subscriber = subscriber(topic);
+    orders.until_confirmed().await;
+    orders.assert_billed_once(subscriber).await;
+}
+
+#[tokio::test]
+async fn a_topic_needs_one_safe_subscription() {
+    let topic = "unread";
+    create_topic(topic).await;
+    let (publisher, sent) = (publisher(), message(topic, "a", 0));
+    assert_failure(
+        refusal(&publisher, &sent).await,
+        (false, "unsafe setting no_subscription"),
+    );
+    create_subscription(default_subscription("an-export", topic)).await;
+    assert_failure(
+        refusal(&publisher, &sent).await,
+        (false, "unsafe setting enable_message_ordering"),
+    );
+    create_subscription(safe_subscription(topic, topic)).await;
+    publish(&publisher, &sent).await;
+}
+
+#[tokio::test]
+async fn both_sides_refuse_each_unsafe_setting() {
+    let safe = |name| safe_subscription(name, name);
+    let dead_letters =
+        DeadLetterPolicy::new().set_dead_letter_topic("projects/shop/topics/dead_letter_policy");
+    let mut month = ExpirationPolicy::new();
+    month.ttl = Some(std::time::Duration::from_secs(31 * 24 * 3600).try_into().unwrap());
+    for (name, setting, subscription) in [
+        (
+            "unordered",
+            "enable_message_ordering",
+            safe("unordered").set_enable_message_ordering(false),
+        ),
+        (
+            "dead_letter_policy",
+            "dead_letter_policy",
+            safe("dead_letter_policy").set_dead_letter_policy(dead_letters),
+        ),
+        (
+            "expiring",
+            "expiration_policy",
+            safe("expiring").set_expiration_policy(month),
+        ),
+        (
+            "no-policy",
+            "expiration_policy",
+            default_subscription("no-policy", "no-policy").set_enable_message_ordering(true),
+        ),
+        (
+            "detached",
+            "subscription_topic",
+            safe("detached").set_detached(true),
+        ),
+    ] {
+        create_topic(name).await;
+        create_subscription(subscription).await;
+        let expected = format!("unsafe setting {setting}");
+        assert_failure(
+            refusal(&publisher(), &message(name, "a", 0)).await,
+            (false, &expected),
+        );
+        assert_failure(subscription_refusal(subscriber(name)).await, (false, &expected));
+    }
+    create("other-topic").await;
+    let mistaken = PubSubSubscriber::new(options(), "unordered", "other-topic");
+    assert_failure(
+        subscription_refusal(mistaken).await,
+        (false, "receives no messages of projects/shop/topics/unordered"),
+    );
+}
+
+#[tokio::test]
+async fn a_deleted_subscription_stops_both_sides_until_an_operator_creates_it() {
+    let topic = "deleted";
+    create(topic).await;
+    let (publisher, mut subscriber) = (publisher(), subscriber(topic));
+    publish(&publisher, &message(topic, "a", 0)).await;
+    settle_in_order(0..1, &mut subscriber).await;
+
+    delete_subscription(topic).await;
+    wait_for_error(&mut subscriber, "then run: gcloud pubsub subscriptions create").await;
+    let later = message(topic, "b", 1);
+    until(async || {
+        publisher
+            .publish(&later)
+            .await
+            .is_err_and(|error| error.to_string().contains("no_subscription"))
+    })
+    .await;
+    create_subscription(safe_subscription(topic, topic)).await;
+    publish(&publisher, &later).await;
+    wait_for_delivery(&mut subscriber).await;
+}
+
+#[tokio::test]
+async fn a_late_subscription_is_created_only_on_request() {
+    let topic = "late";
+    create_topic(topic).await;
+    create_subscription(default_subscription("early", topic)).await;
+    assert_failure(
+        subscription_refusal(subscriber(topic)).await,
+        (true, "skip_earlier_messages"),
+    );
+    let options = PubSubOptions {
+        skip_earlier_messages: true,
+        ..options()
+    };
+    let mut subscriber = PubSubSubscriber::new(options, topic, topic);
+    let publisher = publisher();
+    until(async || publisher.publish(&message(topic, "a", 0)).await.is_ok()).await;
+    settle_in_order(0..1, &mut subscriber).await;
+}
+
+/// The test server denies requests by the ends of names.
+#[tokio::test]
+async fn a_missing_permission_names_its_role() {
+    create("topic-read-only").await;
+    let denied = refusal(&publisher(), &message("topic-read-only", "a", 0)).await;
+    assert_failure(denied, (false, "roles/pubsub.publisher"));
+
+    create("topic-hidden").await;
+    create_topic("visible").await;
+    create_subscription(safe_subscription("subscription-hidden", "visible")).await;
+    for topic in ["topic-hidden", "visible"] {
+        assert_failure(
+            refusal(&publisher(), &message(topic, "a", 0)).await,
+            (false, "roles/pubsub.viewer"),
+        );
+    }
+    assert_failure(
+        subscription_refusal(subscriber("topic-hidden")).await,
+        (false, "roles/pubsub.viewer"),
+    );
+}
+
+#[tokio::test]
+async fn the_environment_accepts_a_loss_by_its_name() {
+    let (variable, accepted) = ("UNANIMO_ACCEPT_DATA_LOSS", "subscription_settings");
+    if std::env::var(variable).as_deref() != Ok(accepted) {
+        return rerun_test(
+            "the_environment_accepts_a_loss_by_its_name",
+            &[(variable, accepted)],
+        )
+        .unwrap();
+    }
+    create("accepted-hidden").await;
+    publish(&publisher(), &message("accepted-hidden", "a", 0)).await;
+    settle_in_order(0..1, &mut subscriber("accepted-hidden")).await;
+    create_topic("not-accepted").await;
+    assert!(
+        outcome(&publisher(), &message("not-accepted", "a", 0))
+            .await
+            .is_err()
+    );
+}
