@@ -94,8 +94,8 @@ impl Health {
                 return reason.clone_into(&mut cause);
             }
             Code::AllBrokersDown => Failure::Unavailable(format!(
-                "cannot connect to Kafka at {servers} ({cause}): check the addresses, that the brokers are running, and whether they expect \
-                 TLS or a login"
+                "cannot connect to Kafka at {servers} ({cause}): check the addresses, that the brokers are running, and whether they \
+                 expect TLS or a login"
             )),
             Code::Authentication | Code::SSL => Failure::Refused(format!(
                 "Kafka at {servers} refuses the connection ({reason}): check the credentials, and with TLS the brokers' certificates and \

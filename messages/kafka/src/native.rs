@@ -1,7 +1,7 @@
 //! Safe wrappers of the C functions that rdkafka does not wrap, or wraps with a loss.
 //!
-//! rdkafka has no call for a topic's id, which names the stored offsets. Its admin client drops the error of a denied `DescribeConfigs`, and
-//! never asks for a token. Its iterator of headers panics at a name that is not UTF-8, which any producer can send.
+//! rdkafka has no call for a topic's id, which names the stored offsets. Its admin client drops the error of a denied `DescribeConfigs`,
+//! and never asks for a token. Its iterator of headers panics at a name that is not UTF-8, which any producer can send.
 
 #![allow(unsafe_code)]
 

@@ -3,7 +3,7 @@
 //! The offset in the service's database has precedence over that of the consumer group. A group without any offsets follows the option
 //! `start`, and a partition that was added later begins at zero.
 //!
-//! When an offset is out of range, or the log was truncated, the member commits it with a *stop mark* in its metadata, and leaves the group.
+//! When an offset is out of range, or the log was truncated, the member commits it with a *stop mark* as metadata, and leaves the group.
 //! The mark outlasts restarts, and a truncated log that grows past the offset again. No member joins a group with a mark, so the group
 //! becomes empty, and an operator can reset its offsets, which erases the mark. The stored offset is replaced by [`STOPPED`], so that the
 //! operator's choice counts.
@@ -253,8 +253,8 @@ impl Offsets<'_> {
         unread_messages_lost(topic, &loss.cause, &command)
     }
 
-    /// The name of a partition in the database. It includes the topic's id, because offsets restart at zero in a recreated topic, and differ
-    /// in a mirror on another cluster.
+    /// The name of a partition in the database. It includes the topic's id, because offsets restart at zero in a recreated topic, and
+    /// differ in a mirror on another cluster.
     pub(crate) fn log(&self, partition: i32) -> String {
         format!("{}/{:032x}/{partition}", self.subscription.topic, self.topic.id)
     }

@@ -126,7 +126,7 @@ impl Progress {
     /// Rewinds each partition to the first message whose receipt was dropped without an acknowledgement. The client has to seek there.
     pub(crate) fn rewind(&self) -> Vec<Position> {
         self.select(|partition, known| {
-            // `acknowledge` removes the offset from `open` before it drops the receipt, so an acknowledged message never appears as dropped.
+            // `acknowledge` removes the offset from `open` before it drops the receipt, so an acknowledged message never looks dropped.
             let held: BTreeSet<Position> = self
                 .held
                 .all()

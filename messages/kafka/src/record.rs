@@ -56,8 +56,8 @@ pub(crate) fn read(record: &BorrowedMessage<'_>) -> Result<Message, Unreadable> 
         None => raw.parse(PREFIX),
     };
     read.map_err(|unreadable| {
-        // A truncated or recreated log uses its offsets again, and a new record must not count as a duplicate of an earlier dead letter. The
-        // hash may change between Rust releases, which at worst stores a redelivered record as a second dead letter.
+        // A truncated or recreated log uses its offsets again, and a new record must not count as a duplicate of an earlier dead letter.
+        // The hash may change between Rust releases, which at worst stores a redelivered record as a second dead letter.
         let mut hasher = DefaultHasher::new();
         (
             record.timestamp().to_millis(),
