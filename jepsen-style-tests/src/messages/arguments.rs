@@ -6,6 +6,7 @@ use std::time::Duration;
 use local_processes::duration;
 
 use super::broker::Broker;
+use super::database::DatabaseKind;
 
 /// The allowed intervals between kills. The minimum exceeds the longest downtime of a killed process, 1.5 s.
 const KILL_INTERVAL_RANGE: RangeInclusive<Duration> = Duration::from_secs(2)..=Duration::from_secs(3600);
@@ -16,6 +17,9 @@ pub struct Arguments {
     /// The message broker.
     #[arg(long, value_enum)]
     pub(super) broker: Broker,
+    /// The database server of all services.
+    #[arg(long, value_enum, default_value = "postgres")]
+    pub(super) database: DatabaseKind,
     /// Duration of the load and the kills.
     #[arg(long, default_value_t = 60)]
     pub(super) seconds: u64,

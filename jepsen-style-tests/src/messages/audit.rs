@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
-use unanimo_messages::{BoxError, DeadLetterError, DeadLetters, PostgresConnection, PostgresConnector};
-use unanimo_postgres::tokio_postgres::Row;
+use unanimo_messages::{BoxError, Connection as _, DeadLetterError, DeadLetters, Row};
 
+use super::database::{AnyConnection, AnyConnector};
 use super::deliveries::count_repeated;
 use super::effects::{Violations, compare, count};
-use super::servers::connect;
+use super::load::count_in_flight;
 use super::world::World;
 
 /// Timeout for the arrival of all messages.
@@ -19,13 +19,7 @@ const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(300);
 const QUIET: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// True if every order has been billed (its last effect), and no message or prepared transaction is pending.
-const IS_QUIET: &str = "select (select sum(number) from sent) = (select count(*) from (select distinct key, number from billed) effect) \
-     and not exists (select from unanimo_outbox) and not exists (select from unanimo_blocked_keys) \
-     and not exists (select from pg_prepared_xacts)";
-
-const LEFT: &str = "select (select count(*) from unanimo_outbox), (select count(*) from unanimo_dead_letters), \
-     (select count(*) from pg_prepared_xacts)";
+const IN_OUTBOX: &str = "select count(*) from unanimo_outbox";
 
 /// The remaining messages and transactions. All are zero after a correct run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
@@ -59,52 +53,51 @@ impl World {
     /// Waits until all messages have arrived, and judges their effects. `confirmed` is the number of commits that were confirmed to the
     /// load generator.
     pub(super) async fn audit(&mut self, confirmed: u64) -> Result<Audit, BoxError> {
-        let shop = connect(&self.setup.shop.database).await?;
-        self.wait_until_quiet(&shop).await?;
-        let sent = read(&shop, "select key, number from sent").await?;
+        let mut shop = AnyConnection::open(&self.setup.shop.database).await?;
+        self.wait_until_quiet(&mut shop).await?;
+        let sent = read(&mut shop, "select order_key, number from sent").await?;
         let sent: BTreeMap<String, i64> = sent.into_iter().collect();
-        let stock = connect(&self.setup.stock.database).await?;
+        let mut stock = AnyConnection::open(&self.setup.stock.database).await?;
         let (mut effects, mut violations) = (0, Violations::default());
-        for (service, query) in [
-            (&shop, "select key, number from shipped order by arrival"),
-            (&stock, "select key, number from taken order by arrival"),
-            (&shop, "select key, number from billed order by arrival"),
+        for of_service in [
+            read(
+                &mut shop,
+                "select order_key, number from shipped order by arrival",
+            )
+            .await?,
+            read(&mut stock, "select order_key, number from taken order by arrival").await?,
+            read(&mut shop, "select order_key, number from billed order by arrival").await?,
         ] {
-            let of_service = read(service, query).await?;
             effects += of_service.len() as u64;
             violations += compare(&sent, &of_service);
         }
         let messages = count(&sent);
         // If more commits were confirmed than there are messages, the database has lost commits.
         violations.lost += confirmed.saturating_sub(messages);
-        let counts = shop.query_one(LEFT, &[]).await?;
-        let left = |column: usize| counts.try_get(column).map(i64::unsigned_abs);
-        let set_aside = "select count(*), max(error) from set_aside";
-        let set_aside = shop.query_one(set_aside, &[]).await?;
+        let errors = shop.query("select error from set_aside", &[]).await?;
         Ok(Audit {
             messages,
             effects,
             violations,
             delivered_twice: count_repeated(&self.setup.folder)?,
-            set_aside: set_aside.try_get::<_, i64>(0)?.unsigned_abs(),
-            set_aside_for: set_aside.try_get(1)?,
+            set_aside: errors.len() as u64,
+            set_aside_for: errors.first().and_then(|row| row.text(0)),
             left: Leftovers {
-                outbox: left(0)?,
-                dead_letters: left(1)?,
-                prepared: left(2)?,
+                outbox: shop.count(IN_OUTBOX).await?,
+                dead_letters: shop.count("select count(*) from unanimo_dead_letters").await?,
+                prepared: shop.count_prepared().await?,
             },
         })
     }
 
     /// Waits until all messages have taken effect. A timeout is not an error, because the audit reports the missing effects.
-    async fn wait_until_quiet(&mut self, shop: &PostgresConnection) -> Result<(), BoxError> {
+    async fn wait_until_quiet(&mut self, shop: &mut AnyConnection) -> Result<(), BoxError> {
         retry_dead_letters(&self.setup.shop.database).await?;
         let deadline = Instant::now() + ARRIVAL_TIMEOUT;
         let mut quiet_since = None;
         while Instant::now() < deadline {
             self.check()?;
-            let is_quiet: bool = shop.query_one(IS_QUIET, &[]).await?.try_get(0)?;
-            if !is_quiet {
+            if !is_quiet(shop).await? {
                 quiet_since = None;
             } else if quiet_since.get_or_insert_with(Instant::now).elapsed() >= QUIET {
                 break;
@@ -115,10 +108,18 @@ impl World {
     }
 }
 
+/// Whether every order has been billed, and no message or prepared transaction is pending.
+async fn is_quiet(shop: &mut AnyConnection) -> Result<bool, BoxError> {
+    Ok(count_in_flight(shop).await? == 0
+        && shop.count(IN_OUTBOX).await? == 0
+        && shop.count("select count(*) from unanimo_blocked_keys").await? == 0
+        && shop.count_prepared().await? == 0)
+}
+
 /// Retries the dead letters, as an operator does after an outage. The backoff after a seventh failure is seven minutes, so without this
 /// retry the audit would count the message and all later messages of its key as lost.
 async fn retry_dead_letters(database: &str) -> Result<(), BoxError> {
-    let letters = DeadLetters::new(PostgresConnector::new(database, None).await?);
+    let letters = DeadLetters::new(AnyConnector::new(database).await?);
     for letter in letters.list(0, u16::MAX).await? {
         match letters.retry(letter.number).await {
             Err(DeadLetterError::Database(error)) => return Err(error),
@@ -130,10 +131,10 @@ async fn retry_dead_letters(database: &str) -> Result<(), BoxError> {
 }
 
 /// Reads keys and numbers.
-async fn read(sql: &PostgresConnection, query: &str) -> Result<Vec<(String, i64)>, BoxError> {
+async fn read(sql: &mut AnyConnection, query: &'static str) -> Result<Vec<(String, i64)>, BoxError> {
     let rows = sql.query(query, &[]).await?;
-    let read = |row: &Row| Ok::<_, BoxError>((row.try_get(0)?, row.try_get(1)?));
-    rows.iter().map(read).collect()
+    let read = |row: &Row| (row.text(0).unwrap_or_default(), row.integer(1));
+    Ok(rows.iter().map(read).collect())
 }
 
 #[cfg(test)]
@@ -141,7 +142,8 @@ mod tests {
     use tokio::task::spawn_blocking;
     use unanimo_messages::create_consumer_tables;
 
-    use super::super::servers::start_postgres;
+    use super::super::database::DatabaseKind;
+    use super::super::servers::start_database;
     use super::*;
 
     /// A message whose next attempt is in the year 2255.
@@ -155,15 +157,13 @@ mod tests {
     async fn the_audit_retries_dead_letters_without_waiting_for_their_backoff() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("database");
-        let server = spawn_blocking(move || start_postgres(&path));
-        let server = server.await.unwrap().unwrap();
-        let url = server.url("postgres");
-        let mut sql = connect(&url).await.unwrap();
+        let server = spawn_blocking(move || start_database(DatabaseKind::Postgres, &path));
+        let (_server, url) = server.await.unwrap().unwrap();
+        let mut sql = AnyConnection::open(&url).await.unwrap();
         create_consumer_tables(&mut sql).await.unwrap();
-        sql.batch_execute(SET_ASIDE).await.unwrap();
+        sql.run_script(SET_ASIDE).await.unwrap();
         retry_dead_letters(&url).await.unwrap();
-        let due = "select extract(epoch from now()) * 1000000 >= due - 60000000 from unanimo_blocked_keys";
-        let row = sql.query_one(due, &[]).await.unwrap();
-        assert!(row.get::<_, bool>(0));
+        let due = "select count(*) from unanimo_blocked_keys where extract(epoch from now()) * 1000000 >= due - 60000000";
+        assert_eq!(sql.count(due).await.unwrap(), 1);
     }
 }

@@ -11,18 +11,18 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use unanimo_client::{Client, Credentials, Decision, Operation};
 use unanimo_messages::{
-    BoxError, Connection as _, Consumer, Event, HANDLED, Inbox, Mark, Message, Outbox, PostgresConnection,
-    PostgresConnector, Subscriber,
+    BoxError, Connection as _, Consumer, Event, HANDLED, Inbox, Mark, Message, Outbox, Sql, Subscriber, Value,
 };
 use unanimo_messages_kafka::{KafkaOptions, KafkaSubscriber};
 use unanimo_messages_nats::{NatsOptions, NatsSubscriber, Start};
 use unanimo_messages_rabbitmq::{RabbitMqOptions, RabbitMqSubscriber};
 use unanimo_messages_redis::{RedisOptions, RedisSubscriber};
 use unanimo_messages_sqs::SqsSubscriber;
-use unanimo_postgres::{Sql, Vote};
+use unanimo_postgres::Vote;
 use unanimo_sql::{DatabaseLease, DatabasePool};
 
 use super::broker::{Broker, ORDERS, SHIPMENTS, sqs_options};
+use super::database::{AnyConnection, AnyConnector, in_dialect};
 use super::deliveries::RecordingSubscriber;
 use super::setup::{Role, SHOP, STOCK, Setup};
 use crate::cluster::CLUSTER;
@@ -36,6 +36,18 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Size of the connection pool: above the consumer's concurrency.
 const CONNECTIONS: usize = 32;
+/// The statement that sets up a connection of the pool on MariaDB and MySQL, which refuse an empty one.
+const NO_SETTINGS: &str = "do 0";
+
+/// The statements that record an effect in this table.
+macro_rules! insert_into {
+    ($table:literal) => {
+        [
+            concat!("insert into ", $table, " (order_key, number) values ($1, $2)"),
+            concat!("insert into ", $table, " (order_key, number) values (?, ?)"),
+        ]
+    };
+}
 
 /// Identifies a message by its key and its sequence number within that key.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -51,6 +63,11 @@ impl Order {
             number: std::str::from_utf8(&message.payload)?.parse()?,
         })
     }
+
+    async fn record(&self, sql: &mut impl Sql, insert: [&'static str; 2]) -> Result<(), BoxError> {
+        let values = [Value::Text(&self.key), Value::Integer(self.number)];
+        sql.execute(in_dialect(sql, insert), &values).await.map(drop)
+    }
 }
 
 /// The operation of the shop.
@@ -62,15 +79,14 @@ pub(super) struct ShipOrder {
 }
 
 /// Ships an order, and sends the shipment.
-pub(super) async fn ship(sql: &mut Sql, ship: ShipOrder) -> Result<Vote, BoxError> {
+pub(super) async fn ship<S: Sql>(sql: &mut S, ship: ShipOrder) -> Result<Vote, BoxError> {
     if let Some(mark) = &ship.mark
         && !Inbox::new(SHIPPING).once(sql, mark).await?
     {
         return Ok(Vote::no(HANDLED));
     }
     let Order { key, number } = &ship.order;
-    let insert = "insert into shipped (key, number) values ($1, $2)";
-    sql.execute(insert, &[key, number]).await?;
+    ship.order.record(sql, insert_into!("shipped")).await?;
     let payload = number.to_string();
     let event = Event {
         key,
@@ -83,9 +99,8 @@ pub(super) async fn ship(sql: &mut Sql, ship: ShipOrder) -> Result<Vote, BoxErro
 }
 
 /// The operation of the stock service: records that the order was taken from stock.
-pub(super) async fn take(sql: &mut Sql, order: Order) -> Result<Vote, BoxError> {
-    let insert = "insert into taken (key, number) values ($1, $2)";
-    sql.execute(insert, &[&order.key, &order.number]).await?;
+pub(super) async fn take<S: Sql>(sql: &mut S, order: Order) -> Result<Vote, BoxError> {
+    order.record(sql, insert_into!("taken")).await?;
     Ok(Vote::Yes)
 }
 
@@ -93,17 +108,17 @@ pub(super) async fn take(sql: &mut Sql, order: Order) -> Result<Vote, BoxError> 
 #[derive(Clone)]
 struct Shop {
     client: Client,
-    database: PostgresConnector,
-    connections: Arc<DatabasePool<PostgresConnector>>,
+    database: AnyConnector,
+    connections: Arc<DatabasePool<AnyConnector>>,
     with_inbox: bool,
 }
 
 /// Consumes both topics. Ends only with an error.
-pub(super) async fn run(setup: &Setup, consumer: Role, database: PostgresConnector) -> Result<(), BoxError> {
+pub(super) async fn run(setup: &Setup, consumer: Role, database: AnyConnector) -> Result<(), BoxError> {
     let credentials = Credentials::open(&setup.client_certificate)?;
     let shop = Shop {
         client: Client::connect_with(credentials, CLUSTER.parse()?, setup.coordinators.clone())?,
-        connections: Arc::new(DatabasePool::new(database.clone(), CONNECTIONS, "")),
+        connections: Arc::new(DatabasePool::new(database.clone(), CONNECTIONS, NO_SETTINGS)),
         database,
         with_inbox: setup.with_inbox,
     };
@@ -201,8 +216,7 @@ impl Shop {
         let mut lease = self.begin().await?;
         let sql = &mut lease.connection;
         if !self.with_inbox || Inbox::new(BILLING).once(sql, message).await? {
-            let insert = "insert into billed (key, number) values ($1, $2)";
-            sql.execute(insert, &[&order.key, &order.number]).await?;
+            order.record(sql, insert_into!("billed")).await?;
         }
         sql.commit().await?;
         lease.release();
@@ -210,7 +224,7 @@ impl Shop {
     }
 
     /// Begins an SQL transaction. Skips idle connections that a kill of the server has closed.
-    async fn begin(&self) -> Result<DatabaseLease<PostgresConnection>, BoxError> {
+    async fn begin(&self) -> Result<DatabaseLease<AnyConnection>, BoxError> {
         loop {
             let mut lease = self.connections.take().await?;
             match lease.connection.begin().await {

@@ -9,11 +9,10 @@ use rand::rngs::StdRng;
 use tokio::select;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
-use unanimo_messages::{
-    BoxError, Connection as _, Database as _, Event, Outbox, PostgresConnection, PostgresConnector,
-};
+use unanimo_messages::{BoxError, Connection as _, Database as _, Event, Outbox, Sql as _, Value};
 
 use super::broker::ORDERS;
+use super::database::{AnyConnection, AnyConnector, in_dialect};
 use crate::random::Seed;
 
 /// The number of different keys.
@@ -26,15 +25,28 @@ const PAUSE: Duration = Duration::from_millis(50);
 
 /// Backpressure: writers pause above this number of messages in flight, because on a busy machine they outpace the consumers.
 const MAX_IN_FLIGHT: i64 = 1000;
-const COUNT_IN_FLIGHT: &str = "select (select coalesce(sum(number), 0) from sent)::bigint \
-     - (select count(*) from (select distinct key, number from billed) effect)";
 const MEASURE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Increments the counter of a key. The row is locked until the commit, so the numbers follow commit order without gaps.
-const COUNT: &str = "update sent set number = number + 1 where key = $1 returning number";
+const COUNT: [&str; 2] = [
+    "update sent set number = number + 1 where order_key = $1",
+    "update sent set number = number + 1 where order_key = ?",
+];
+const READ_COUNTER: [&str; 2] = [
+    "select number from sent where order_key = $1",
+    "select number from sent where order_key = ?",
+];
+
+/// The number of orders that were sent, and have not been billed, which is their last effect.
+pub(super) async fn count_in_flight(sql: &mut AnyConnection) -> Result<i64, BoxError> {
+    let counters = sql.query("select number from sent", &[]).await?;
+    let sent: i64 = counters.iter().map(|row| row.integer(0)).sum();
+    let billed = "select count(*) from (select distinct order_key, number from billed) effect";
+    Ok(sent - i64::try_from(sql.count(billed).await?)?)
+}
 
 /// Sends orders until this time. Returns the number of transactions whose commit was confirmed.
-pub(super) async fn send_orders(database: &PostgresConnector, seed: Seed, until: Instant) -> u64 {
+pub(super) async fn send_orders(database: &AnyConnector, seed: Seed, until: Instant) -> u64 {
     let (mut writers, in_flight) = (JoinSet::new(), Arc::new(AtomicI64::new(0)));
     for number in 0..WRITERS {
         let random = seed.stream(&format!("writer-{number}"));
@@ -47,13 +59,9 @@ pub(super) async fn send_orders(database: &PostgresConnector, seed: Seed, until:
 }
 
 /// Measures the number of messages in flight periodically.
-async fn measure(database: &PostgresConnector, in_flight: &AtomicI64) {
+async fn measure(database: &AnyConnector, in_flight: &AtomicI64) {
     loop {
-        let measured = async {
-            let sql = database.connect().await?;
-            let row = sql.query_one(COUNT_IN_FLIGHT, &[]).await?;
-            Ok::<i64, BoxError>(row.try_get(0)?)
-        };
+        let measured = async { count_in_flight(&mut database.connect().await?).await };
         // The query fails while the database is down.
         if let Ok(number) = measured.await {
             in_flight.store(number, Ordering::Relaxed);
@@ -62,12 +70,7 @@ async fn measure(database: &PostgresConnector, in_flight: &AtomicI64) {
     }
 }
 
-async fn write(
-    database: PostgresConnector,
-    mut random: StdRng,
-    until: Instant,
-    in_flight: Arc<AtomicI64>,
-) -> u64 {
+async fn write(database: AnyConnector, mut random: StdRng, until: Instant, in_flight: Arc<AtomicI64>) -> u64 {
     let (mut confirmed, mut connection) = (0, None);
     while Instant::now() < until {
         if in_flight.load(Ordering::Relaxed) > MAX_IN_FLIGHT {
@@ -93,18 +96,23 @@ async fn write(
 
 /// Sends an order in a transaction, and returns the connection.
 async fn send(
-    database: &PostgresConnector,
-    connection: Option<PostgresConnection>,
+    database: &AnyConnector,
+    connection: Option<AnyConnection>,
     key: &str,
-) -> Result<PostgresConnection, BoxError> {
+) -> Result<AnyConnection, BoxError> {
     let mut sql = match connection {
         Some(connection) => connection,
         None => database.connect().await?,
     };
     sql.begin().await?;
-    let counted = sql.query_one(COUNT, &[&key]).await?;
-    let number: i64 = counted.try_get(0)?;
-    let payload = number.to_string();
+    let values = [Value::Text(key)];
+    sql.execute(in_dialect(&sql, COUNT), &values).await?;
+    let counted = sql.query(in_dialect(&sql, READ_COUNTER), &values).await?;
+    let payload = counted
+        .first()
+        .ok_or("the key has no counter")?
+        .integer(0)
+        .to_string();
     let event = Event {
         key,
         kind: "OrderPlaced",

@@ -8,6 +8,7 @@ mod arguments;
 mod audit;
 mod broker;
 mod consumer;
+mod database;
 mod deliveries;
 mod effects;
 mod kills;
@@ -23,11 +24,12 @@ use std::path::Path;
 use std::time::Duration;
 
 use tokio::time::Instant;
-use unanimo_messages::{BoxError, PostgresConnector};
+use unanimo_messages::BoxError;
 
 use crate::random::Seed;
 use crate::run::interrupted;
 pub use arguments::Arguments;
+use database::AnyConnector;
 use load::send_orders;
 pub use process::{ProcessArguments, run_process};
 pub use report::Report;
@@ -62,7 +64,7 @@ async fn run_in(folder: &Path, arguments: &Arguments) -> Result<Report, BoxError
 
 async fn run_and_audit(world: &mut World, arguments: &Arguments) -> Result<Report, BoxError> {
     world.start_services().await?;
-    let database = PostgresConnector::new(&world.setup.shop.database, None).await?;
+    let database = AnyConnector::new(&world.setup.shop.database).await?;
     let seed = Seed(arguments.seed);
     let until = Instant::now() + Duration::from_secs(arguments.seconds);
     let (confirmed, kills) = tokio::try_join!(
@@ -71,6 +73,7 @@ async fn run_and_audit(world: &mut World, arguments: &Arguments) -> Result<Repor
     )?;
     Ok(Report {
         broker: arguments.broker,
+        database: arguments.database,
         seconds: arguments.seconds,
         seed: arguments.seed,
         with_inbox: !arguments.without_inbox,

@@ -7,11 +7,13 @@ use std::time::Duration;
 
 use tokio::net::TcpListener;
 use tokio::time::{Instant, sleep};
-use unanimo_messages::{BoxError, PostgresConnector, RelayOptions};
+use unanimo_mariadb::{MariaDb, Xa};
+use unanimo_messages::{BoxError, RelayOptions};
 use unanimo_participant::{Credentials, Participant, ParticipantOptions};
-use unanimo_postgres::Postgres;
+use unanimo_postgres::{Postgres, Sql};
 
 use super::consumer::{self, ship, take};
+use super::database::{AnyConnector, DatabaseKind};
 use super::setup::{Role, Service, Setup};
 use crate::cluster::CLUSTER;
 
@@ -51,33 +53,68 @@ pub async fn run_process(arguments: &ProcessArguments) -> Result<(), BoxError> {
         }
         Role::Consumer1 | Role::Consumer2 => {
             let database = &setup.shop.database;
-            let database = retry_connect(async || PostgresConnector::new(database, None).await).await?;
-            let participating = participate(&setup, role, &setup.shop, |postgres| postgres.operation(ship));
+            let database = retry_connect(async || AnyConnector::new(database).await).await?;
+            let participating = participate(
+                &setup,
+                role,
+                &setup.shop,
+                |postgres| postgres.operation(ship::<Sql>),
+                |xa| xa.operation(|mut sql, order| async move { ship(&mut sql, order).await }),
+            );
             tokio::select! {
                 ended = participating => ended,
                 ended = consumer::run(&setup, role, database) => ended,
             }
         }
-        Role::Stock => participate(&setup, role, &setup.stock, |postgres| postgres.operation(take)).await,
+        Role::Stock => {
+            let participating = participate(
+                &setup,
+                role,
+                &setup.stock,
+                |postgres| postgres.operation(take::<Sql>),
+                |xa| xa.operation(|mut sql, order| async move { take(&mut sql, order).await }),
+            );
+            participating.await
+        }
     }
 }
 
-/// Serves the participant of a service, whose journal is in the service's database. Several processes may serve the same participant.
+/// Serves the participant of a service, with the operation that one of the two functions adds. On PostgreSQL its journal is in the
+/// service's database, and several processes serve it. XA needs a data folder, and so a single process.
 async fn participate(
     setup: &Setup,
     role: Role,
     service: &Service,
-    add_operation: fn(Postgres) -> Postgres,
+    on_postgres: fn(Postgres) -> Postgres,
+    on_xa: fn(Xa) -> Xa,
 ) -> Result<(), BoxError> {
+    let is_xa = setup.database != DatabaseKind::Postgres;
+    if is_xa && role == Role::Consumer2 {
+        return pending().await;
+    }
     let address = setup.addresses[&role].clone();
     // Binds first, so that a second process with the same address fails before it does anything else.
     let listener = TcpListener::bind(&address).await?;
     let (cluster, name) = (CLUSTER.parse()?, service.name.parse()?);
-    let mut options = ParticipantOptions::without_folder(cluster, name, address, setup.coordinators.clone());
+    let coordinators = setup.coordinators.clone();
+    let mut options = match is_xa {
+        true => {
+            let data = setup.folder.join(format!("{}-data", service.name));
+            ParticipantOptions::new(cluster, name, address, coordinators, data)
+        }
+        false => ParticipantOptions::without_folder(cluster, name, address, coordinators),
+    };
     options.in_flight = IN_FLIGHT;
-    let postgres = retry_connect(async || Postgres::connect(&service.database, &options).await).await?;
-    let options = options.with_credentials(Credentials::open(&service.certificate)?);
-    let participant = Participant::start(options, add_operation(postgres)).await?;
+    let credentials = Credentials::open(&service.certificate)?;
+    let url = &service.database;
+    if is_xa {
+        let xa = retry_connect(async || MariaDb::connect(url, &options).await?.xa().await).await?;
+        let participant = Participant::start(options.with_credentials(credentials), on_xa(xa)).await?;
+        return Ok(participant.serve(listener, pending()).await?);
+    }
+    let postgres = retry_connect(async || Postgres::connect(url, &options).await).await?;
+    let participant =
+        Participant::start(options.with_credentials(credentials), on_postgres(postgres)).await?;
     Ok(participant.serve(listener, pending()).await?)
 }
 

@@ -7,6 +7,7 @@ use serde::Serialize;
 
 use super::audit::{Audit, Leftovers};
 use super::broker::Broker;
+use super::database::DatabaseKind;
 use super::effects::Violations;
 use super::kills::Victim;
 use super::setup::name_of;
@@ -15,6 +16,7 @@ use super::setup::name_of;
 #[derive(Debug, Serialize)]
 pub struct Report {
     pub(super) broker: Broker,
+    pub(super) database: DatabaseKind,
     pub(super) seconds: u64,
     pub(super) seed: u64,
     pub(super) with_inbox: bool,
@@ -59,8 +61,9 @@ impl fmt::Display for Report {
         } = audit.violations;
         writeln!(
             f,
-            "{}, {inbox} an inbox, {} s: {} messages, {} effects",
+            "{}, {}, {inbox} an inbox, {} s: {} messages, {} effects",
             name_of(&self.broker),
+            name_of(&self.database),
             self.seconds,
             audit.messages,
             audit.effects
@@ -119,6 +122,7 @@ mod tests {
         };
         Report {
             broker: Broker::Nats,
+            database: DatabaseKind::Postgres,
             seconds: 1,
             seed: 1,
             with_inbox,

@@ -6,13 +6,16 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use local_processes::{
-    KafkaBroker, NatsServer, PostgresServer, RabbitMqServer, RedisServer, ServerError, SqsServer,
+    Flavor, KafkaBroker, MariaDbServer, NatsServer, PostgresServer, RabbitMqServer, RedisServer, ServerError,
+    SqsServer,
 };
-use unanimo_messages::{BoxError, Database as _, PostgresConnection, PostgresConnector};
+
+use super::database::DatabaseKind;
 
 #[derive(Debug)]
 pub(super) enum Server {
     Postgres(PostgresServer),
+    MariaDb(MariaDbServer),
     RabbitMq(RabbitMqServer),
     Nats(NatsServer),
     Redis(RedisServer),
@@ -24,6 +27,7 @@ impl Server {
     fn kill(&mut self) -> Result<(), ServerError> {
         match self {
             Self::Postgres(server) => server.kill(),
+            Self::MariaDb(server) => server.kill(),
             Self::RabbitMq(server) => server.kill(),
             Self::Nats(server) => server.kill(),
             Self::Redis(server) => server.kill(),
@@ -35,6 +39,7 @@ impl Server {
     fn restart(&mut self) -> Result<(), ServerError> {
         match self {
             Self::Postgres(server) => server.restart(),
+            Self::MariaDb(server) => server.restart(),
             Self::RabbitMq(server) => server.restart(),
             Self::Nats(server) => server.restart(),
             Self::Redis(server) => server.restart(),
@@ -47,7 +52,12 @@ impl Server {
     pub(super) fn sync_definitions(&self) -> Result<(), ServerError> {
         match self {
             Self::RabbitMq(server) => server.sync_definitions(),
-            Self::Postgres(_) | Self::Nats(_) | Self::Redis(_) | Self::Kafka(_) | Self::Sqs(_) => Ok(()),
+            Self::Postgres(_)
+            | Self::MariaDb(_)
+            | Self::Nats(_)
+            | Self::Redis(_)
+            | Self::Kafka(_)
+            | Self::Sqs(_) => Ok(()),
         }
     }
 
@@ -55,6 +65,7 @@ impl Server {
     fn keep_folder(&mut self) {
         match self {
             Self::Postgres(server) => server.keep_folder(),
+            Self::MariaDb(server) => server.keep_folder(),
             Self::RabbitMq(server) => server.keep_folder(),
             Self::Nats(server) => server.keep_folder(),
             Self::Redis(server) => server.keep_folder(),
@@ -64,19 +75,27 @@ impl Server {
     }
 }
 
-/// Starts a database server for all services, in a folder that must not exist. Blocks.
-pub(super) fn start_postgres(folder: &Path) -> Result<PostgresServer, ServerError> {
-    let settings = [
-        // Enough for the participants and consumers, plus connections of killed processes that the server has not closed yet.
-        ("max_connections", "300"),
-        ("max_prepared_transactions", "200"),
-        ("shared_buffers", "32MB"),
-    ];
-    PostgresServer::start(folder, &settings)
-}
-
-pub(super) async fn connect(url: &str) -> Result<PostgresConnection, BoxError> {
-    PostgresConnector::new(url, None).await?.connect().await
+/// Starts a database server for all services, in a folder that must not exist. Returns it with the URL of a database that exists. Blocks.
+pub(super) fn start_database(kind: DatabaseKind, folder: &Path) -> Result<(Server, String), ServerError> {
+    // Enough for the participants and consumers, plus connections of killed processes that the server has not closed yet.
+    let connections = "300";
+    let flavor = match kind {
+        DatabaseKind::Mariadb => Flavor::MariaDb,
+        DatabaseKind::Mysql => Flavor::MySql,
+        DatabaseKind::Postgres => {
+            let settings = [
+                ("max_connections", connections),
+                ("max_prepared_transactions", "200"),
+                ("shared_buffers", "32MB"),
+            ];
+            let server = PostgresServer::start(folder, &settings)?;
+            let url = server.url("postgres");
+            return Ok((Server::Postgres(server), url));
+        }
+    };
+    let server = MariaDbServer::start_as(flavor, folder, &[("max-connections", connections)])?;
+    let url = server.url("main");
+    Ok((Server::MariaDb(server), url))
 }
 
 /// A server that is restarted on a thread of its own. Dropping the last clone stops the server.

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use unanimo_messages::BoxError;
 
 use super::broker::Broker;
+use super::database::DatabaseKind;
 
 /// The service that sends messages and consumes them. Its participant and its database have the same name.
 pub(super) const SHOP: &str = "shop";
@@ -21,7 +22,7 @@ pub(super) enum Role {
     /// One of the relays is active, and the other is its standby.
     Relay1,
     Relay2,
-    /// Both consumers read the same topics, and serve the participant of the shop.
+    /// Both consumers read the same topics, and serve the participant of the shop. With XA only the first one serves it.
     Consumer1,
     Consumer2,
     /// Serves the participant of the stock.
@@ -68,6 +69,7 @@ pub(super) struct Service {
 pub(super) struct Setup {
     pub(super) broker: Broker,
     pub(super) broker_url: String,
+    pub(super) database: DatabaseKind,
     pub(super) shop: Service,
     pub(super) stock: Service,
     pub(super) coordinators: Vec<String>,

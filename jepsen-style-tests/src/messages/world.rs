@@ -4,14 +4,15 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
-use local_processes::{PortBlock, PostgresServer, Processes, Program};
+use local_processes::{PortBlock, Processes, Program};
 use tokio::task::spawn_blocking;
 use unanimo_messages::{BoxError, Outbox, create_consumer_tables};
 
 use super::arguments::Arguments;
+use super::database::{AnyConnection, in_dialect};
 use super::load::KEYS;
 use super::network::BrokerProxy;
-use super::servers::{Server, SharedServer, connect, start_postgres};
+use super::servers::{SharedServer, start_database};
 use super::setup::{Role, SHOP, STOCK, Service, Setup};
 use crate::cluster::{Cluster, ClusterError, Layout, Settings, Topology};
 use crate::random::Seed;
@@ -32,19 +33,21 @@ const LAYOUT: Layout = Layout {
     replaced: 0,
 };
 
-/// The tables of the shop: the last message of each key, the effects in the order of arrival, and the errors that have
-/// blocked a key, even temporarily.
-const SHOP_TABLES: &str = "
-create table sent (key text primary key, number bigint not null);
-create table shipped (arrival bigint generated always as identity, key text not null, number bigint not null);
-create table billed (arrival bigint generated always as identity, key text not null, number bigint not null);
-create table set_aside (error text not null);
-create function record_error() returns trigger language plpgsql as
-    'begin insert into set_aside values (new.error); return null; end';
-create trigger record_error after insert on unanimo_blocked_keys for each row execute function record_error();
-";
+/// The last message of each key.
+const SENT: &str = "create table sent (order_key varchar(20) primary key, number bigint not null)";
 
-const STOCK_TABLES: &str = "create table taken (arrival bigint generated always as identity, key text not null, number bigint not null)";
+/// The columns of a table of effects, in the order of their arrival.
+const EFFECTS: &str = "(arrival serial primary key, order_key varchar(20) not null, number bigint not null)";
+
+/// Records the errors that have blocked a key, even temporarily.
+const SET_ASIDE: [&str; 2] = [
+    "create table set_aside (error text not null);
+     create function record_error() returns trigger language plpgsql as
+         'begin insert into set_aside values (new.error); return null; end';
+     create trigger record_error after insert on unanimo_blocked_keys for each row execute function record_error()",
+    "create table set_aside (error text character set utf8mb4 not null);
+     create trigger record_error after insert on unanimo_blocked_keys for each row insert into set_aside values (new.error)",
+];
 
 /// The processes of a run. Dropping the value kills them, and waits for their exit.
 // Field order is drop order: the services exit before the servers that they use, and their ports are released last.
@@ -66,14 +69,14 @@ impl World {
         let executable = std::env::current_exe()?;
         // Cargo's folder for temporary files of tests, where the brokers' tests install the same programs.
         let programs = executable.ancestors().nth(2).unwrap_or(folder).join("tmp");
-        let kind = arguments.broker;
+        let (kind, database_kind) = (arguments.broker, arguments.database);
         let (database, broker) = (folder.join("database"), folder.join("broker"));
         let (database, broker) = tokio::try_join!(
-            spawn_blocking(move || start_postgres(&database)),
+            spawn_blocking(move || start_database(database_kind, &database)),
             spawn_blocking(move || kind.start(&broker, &programs)),
         )?;
-        let (database, (broker, broker_url)) = (database?, broker?);
-        create_databases(&database).await?;
+        let ((database, database_url), (broker, broker_url)) = (database?, broker?);
+        create_databases(&database_url).await?;
         kind.create_queues(&broker_url).await?;
         let broker = spawn_blocking(move || broker.sync_definitions().map(|()| broker)).await??;
         let network = BrokerProxy::to(&broker).await;
@@ -90,7 +93,7 @@ impl World {
             certificates.add_participant(name)?;
             Ok(Service {
                 name: name.to_owned(),
-                database: database.url(name),
+                database: with_database(&database_url, name),
                 certificate: certificates.of(name),
             })
         };
@@ -102,6 +105,7 @@ impl World {
                 Some(network) => network.address.clone(),
                 None => broker_url,
             },
+            database: database_kind,
             shop: service(SHOP)?,
             stock: service(STOCK)?,
             coordinators: cluster.listen_addresses(),
@@ -115,7 +119,7 @@ impl World {
         Ok(Self {
             processes: Processes::new(folder),
             cluster,
-            database: SharedServer::new(Server::Postgres(database)),
+            database: SharedServer::new(database),
             broker: SharedServer::new(broker),
             network,
             _ports: ports,
@@ -167,19 +171,27 @@ async fn check_registrations(cluster: &Cluster) -> Result<(), String> {
     Ok(())
 }
 
-/// Creates the databases of both services.
-async fn create_databases(server: &PostgresServer) -> Result<(), BoxError> {
-    let first = connect(&server.url("postgres")).await?;
+/// The URL of another database of the same server.
+fn with_database(url: &str, name: &str) -> String {
+    let (server, _) = url.rsplit_once('/').unwrap_or_default();
+    format!("{server}/{name}")
+}
+
+/// Creates the databases of both services, on the server of this database.
+async fn create_databases(url: &str) -> Result<(), BoxError> {
+    let mut first = AnyConnection::open(url).await?;
     for name in [SHOP, STOCK] {
-        let create = format!("create database {name}");
-        first.batch_execute(&create).await?;
+        first.run_script(&format!("create database {name}")).await?;
     }
-    let mut shop = connect(&server.url(SHOP)).await?;
+    let mut shop = AnyConnection::open(&with_database(url, SHOP)).await?;
     create_consumer_tables(&mut shop).await?;
     Outbox::create_tables(&mut shop).await?;
-    shop.batch_execute(SHOP_TABLES).await?;
-    let keys = format!("insert into sent select n::text, 0 from generate_series(0, {KEYS} - 1) n");
-    shop.batch_execute(&keys).await?;
-    let stock = connect(&server.url(STOCK)).await?;
-    Ok(stock.batch_execute(STOCK_TABLES).await?)
+    let keys: Vec<String> = (0..KEYS).map(|key| format!("('{key}', 0)")).collect();
+    let (keys, set_aside) = (keys.join(", "), in_dialect(&shop, SET_ASIDE));
+    let tables = format!(
+        "{SENT}; insert into sent values {keys}; create table shipped {EFFECTS}; create table billed {EFFECTS}; {set_aside}"
+    );
+    shop.run_script(&tables).await?;
+    let mut stock = AnyConnection::open(&with_database(url, STOCK)).await?;
+    stock.run_script(&format!("create table taken {EFFECTS}")).await
 }
