@@ -205,9 +205,10 @@ impl Shop {
 }
 
 fn start_debezium(broker: &KafkaBroker, postgres: &PostgresServer) -> DebeziumServer {
-    // Later lines of a file of properties override earlier ones.
+    // Later lines of a file of properties override earlier ones. The driver would wait only five seconds for the server's answer about TLS.
     let connector = format!(
-        "{}database.hostname=127.0.0.1\ndatabase.port={}\ndatabase.dbname=postgres\nheartbeat.interval.ms=500\n",
+        "{}database.hostname=127.0.0.1\ndatabase.port={}\ndatabase.dbname=postgres\n\
+         database.sslmode=disable\nheartbeat.interval.ms=500\n",
         code_block("properties"),
         postgres.port()
     );
@@ -222,6 +223,8 @@ async fn debezium_replaces_the_relay() {
     let settings = [
         ("group.initial.rebalance.delay.ms", "0"),
         ("offsets.topic.num.partitions", "1"),
+        // A stall must not fence the broker.
+        ("broker.session.timeout.ms", "600000"),
     ];
     let broker = KafkaBroker::start(&fresh_folder(), &settings).unwrap();
     broker
