@@ -28,7 +28,7 @@ const TIMING_VIOLATIONS: [&str; 4] = [
     "in_doubt_too_long",
     "failed_for_nothing",
 ];
-/// Maximum attempts of a run. At least one attempt has to meet all time limits.
+/// Maximum attempts of a run. At least one attempt has to meet all time limits, with complete evidence.
 const ATTEMPTS: u32 = 3;
 
 /// Runs the bank workload until each of these faults has happened once. Returns the result with its folder.
@@ -45,11 +45,15 @@ async fn run_bank(
         }
         let mut violations = result.findings.iter().flat_map(|findings| &findings.violations);
         let is_timing_only = violations.all(|violation| TIMING_VIOLATIONS.contains(&violation.kind.as_str()));
+        // On a saturated machine a fault may miss its target, or a checker may lack the commits that it needs.
+        let lacks_evidence = result.verdict == Verdict::Unknown && result.problems.is_empty();
         assert!(
-            result.verdict == Verdict::Invalid && is_timing_only && attempt < ATTEMPTS,
-            "{:#?}\n{:#?}",
+            (result.verdict == Verdict::Invalid || lacks_evidence) && is_timing_only && attempt < ATTEMPTS,
+            "{:#?}\n{:#?}\nmissing faults: {:?}\nproblems: {:#?}",
             result.findings,
-            result.faults
+            result.faults,
+            result.faults_missing,
+            result.problems
         );
     }
     unreachable!("the last attempt returns or panics")
