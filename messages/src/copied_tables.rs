@@ -15,7 +15,8 @@ const FIND_SUBSCRIBED: &str = "select 1 from pg_subscription_rel \
 const FIND_KEYLESS: &str = "select 1 from unnest(string_to_array($1::text, ' ')) name where to_regclass(name) is not null \
      and not exists (select from pg_index where indrelid = to_regclass(name)::oid and indisprimary)";
 
-const FIND_TABLE: &str = "select 1 where to_regclass($1::text) is not null";
+/// Returns a row if the table exists, and the role may read it. A sender's role may be allowed only to insert.
+const FIND_TABLE: &str = "select 1 where has_table_privilege(to_regclass($1::text)::oid, 'select')";
 
 /// The column that orders the messages of a table.
 pub(crate) struct Sequence {
@@ -46,7 +47,6 @@ macro_rules! sequence {
     };
 }
 
-#[cfg(feature = "postgres")]
 pub(crate) const OUTBOX_POSITIONS: Sequence = sequence!("unanimo_outbox", "position");
 pub(crate) const LETTER_NUMBERS: Sequence = sequence!("unanimo_dead_letters", "number");
 

@@ -9,6 +9,8 @@ use unanimo_sql::schema::OUTBOX;
 use unanimo_sql::{BoxError, Dialect, Sql};
 use unanimo_trace::Span;
 
+use crate::copied_tables::OUTBOX_POSITIONS;
+
 pub(crate) use event::header_problem;
 use event::refuse;
 pub use event::{Event, EventWithHeaders, MAX_CHARACTERS, MAX_PAYLOAD};
@@ -112,12 +114,14 @@ impl Outbox {
     }
 
     /// Creates or migrates the tables. Several processes may call this concurrently. The relay creates the tables, too, when it
-    /// starts. While a transaction uses an outbox that lacks the columns for headers, they are left for the relay to add.
+    /// starts. While a transaction uses an outbox that lacks the columns for headers, they are left for the relay to add. After a
+    /// logical copy, this also advances the outbox's sequence past the copied messages.
     ///
     /// # Errors
     ///
-    /// The database cannot create a table.
+    /// The database cannot create a table, or the role may not advance the sequence.
     pub async fn create_tables(sql: &mut impl Sql) -> Result<(), BoxError> {
-        OUTBOX.create(sql).await
+        OUTBOX.create(sql).await?;
+        OUTBOX_POSITIONS.catch_up(sql).await
     }
 }

@@ -5,7 +5,7 @@ use std::future::pending;
 use local_processes::PostgresServer;
 use tokio::task::block_in_place;
 use unanimo_messages::{
-    BoxError, Consumer, Database as _, Delivery, Inbox, Message, PostgresConnector, SubscribeError,
+    BoxError, Consumer, Database as _, Delivery, Inbox, Message, Outbox, PostgresConnector, SubscribeError,
     Subscriber, create_consumer_tables,
 };
 
@@ -83,6 +83,27 @@ async fn a_subscribed_copy_is_refused_and_then_gets_its_sequences() {
     )
     .await;
     running.abort();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_service_that_starts_before_the_relay_sends_behind_the_copied_messages() {
+    let (world, broker) = (
+        TestOutbox::postgres("sender_first").await,
+        RefusingBroker::default(),
+    );
+    let mut sql = world.connect().await;
+    sql.run("select setval('unanimo_outbox_position_seq', 500)").await;
+    world.commit("a1 a2").await;
+    sql.run("alter sequence unanimo_outbox_position_seq restart")
+        .await;
+
+    let database = PostgresConnector::new(&world.url, None).await.unwrap();
+    Outbox::create_tables(&mut database.connect().await.unwrap())
+        .await
+        .unwrap();
+    world.commit("a3").await;
+    let _relay = world.relay(&broker).await;
+    assert_eq!(broker.texts(3).await, ["a1", "a2", "a3"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
