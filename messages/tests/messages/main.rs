@@ -19,6 +19,8 @@ mod outbox;
 #[path = "../brokers/outcomes.rs"]
 mod outcomes;
 mod servers;
+#[path = "../brokers/standby.rs"]
+mod standby;
 #[allow(dead_code, reason = "the brokers' tests share this module")]
 #[path = "../brokers/support.rs"]
 mod support;

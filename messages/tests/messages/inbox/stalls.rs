@@ -6,7 +6,7 @@ use tokio::time::sleep;
 use unanimo_messages::{Delivery, SubscribeError, Subscriber};
 
 use super::broker::{Broker, Subscription};
-use crate::guarantees;
+use crate::{guarantees, standby};
 
 /// Takes a second for each delivery, and fails the acknowledgement of the broker's second delivery.
 struct SlowSubscriber {
@@ -50,7 +50,7 @@ async fn run_standby_test(stall: Duration) {
         subscription: broker.subscribe(),
         stall,
     };
-    guarantees::one_process_reads_at_a_time("orders", &broker, subscribe, 1).await;
+    standby::one_process_reads_at_a_time("orders", &broker, subscribe, 1).await;
     // Only a complete attempt acknowledges all messages but the standby's.
     assert_eq!(broker.len(), 1);
 }
