@@ -49,7 +49,7 @@ pub(crate) async fn check(connection: &Connection) -> Result<(), Failure> {
         let Rule { name, safe, loss, .. } = rule;
         let server = &connection.server;
         let value = match (setting(connection, name).await?, rule.field) {
-            (None, Some(field)) => info(connection, field).await?,
+            (None, Some(name)) => field(&info(connection).await?, name).map(str::to_owned),
             (value, _) => value,
         };
         let problem = match value {
@@ -70,8 +70,23 @@ pub(crate) async fn check(connection: &Connection) -> Result<(), Failure> {
         );
     }
     match refusals.is_empty() {
-        true => Ok(()),
+        true => check_first_rewrite(connection).await,
         false => Err(Failure::Unavailable(refusals.join("; "))),
+    }
+}
+
+/// After `CONFIG SET appendonly yes` the setting shows at once, but a restart finds the log only once its first rewrite has ended.
+async fn check_first_rewrite(connection: &Connection) -> Result<(), Failure> {
+    let info = info(connection).await?;
+    let is_rewriting = ["aof_rewrite_in_progress", "aof_rewrite_scheduled"]
+        .map(|name| field(&info, name))
+        .contains(&Some("1"));
+    match is_rewriting && field(&info, "aof_base_size") == Some("0") {
+        true => Err(Failure::Unavailable(format!(
+            "Redis at {} is still writing its first append-only file; messages wait until it has finished",
+            connection.server
+        ))),
+        false => Ok(()),
     }
 }
 
@@ -81,12 +96,14 @@ pub(crate) async fn setting(connection: &Connection, name: &str) -> Result<Optio
     Ok(array(reply).into_iter().nth(1).and_then(text))
 }
 
-async fn info(connection: &Connection, field: &str) -> Result<Option<String>, Failure> {
-    let reply = text(ask(connection, &redis::cmd("INFO")).await?).unwrap_or_default();
-    let value = reply
-        .lines()
-        .find_map(|line| line.strip_prefix(field)?.strip_prefix(':'));
-    Ok(value.map(str::to_owned))
+/// The reply to `INFO`. Empty if the server hides it.
+async fn info(connection: &Connection) -> Result<String, Failure> {
+    Ok(text(ask(connection, &redis::cmd("INFO")).await?).unwrap_or_default())
+}
+
+fn field<'a>(info: &'a str, name: &str) -> Option<&'a str> {
+    info.lines()
+        .find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
 }
 
 /// Runs a command. Returns nil if the server does not know it, or the user may not run it.

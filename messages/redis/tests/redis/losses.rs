@@ -60,6 +60,31 @@ async fn each_connection_refuses_settings_that_lose_messages() {
 }
 
 #[tokio::test]
+async fn nothing_is_published_until_a_new_log_is_complete() {
+    let server = RedisServer::start(&fresh_folder(), &[("appendonly", "no")]).unwrap();
+    let url = server.url();
+    // The delay, in microseconds for each key, keeps the rewrite from ending.
+    for command in [
+        "SET slow 1",
+        "CONFIG SET rdb-key-save-delay 600000000",
+        "CONFIG SET appendonly yes",
+    ] {
+        run(&url, command).await.unwrap();
+    }
+    let publisher = RedisPublisher::new(options(&url));
+    let refused = refusal(&publisher, &message("orders", "a", 1)).await;
+    assert_failure(refused, (false, "still writing its first append-only file"));
+    for command in [
+        "CONFIG SET appendonly no",
+        "CONFIG SET rdb-key-save-delay 0",
+        "CONFIG SET appendonly yes",
+    ] {
+        run(&url, command).await.unwrap();
+    }
+    publish_until(&publisher, Result::is_ok).await;
+}
+
+#[tokio::test]
 async fn hidden_settings_are_refused_with_the_permission() {
     let server = RedisServer::start(&fresh_folder(), &[]).unwrap();
     run(&server.url(), "ACL SETUSER shop on >x ~* +xadd +ping +info")
