@@ -49,7 +49,9 @@ pub(crate) async fn find(
                 durable_name: Some(if is_dedicated { name.clone() } else { long_name }),
                 ..new_config(source, start)
             };
-            create(connection, &stream, config).await?
+            // The new consumer inherits the stream's limits.
+            let created = create(connection, &stream, config).await?;
+            adjust(connection, source, &stream, created, None).await?
         }
     };
     Ok((stream, consumer))
@@ -128,11 +130,14 @@ async fn adjust(
         && config.max_waiting == wanted.max_waiting
         && config.filter_subject == wanted.filter_subject
         && config.max_deliver <= 0
-        && !config.headers_only;
+        && !config.headers_only
+        && !config.memory_storage
+        && config.inactive_threshold.is_zero();
     if !is_compatible {
         return Err(Failure::Refused(format!(
-            "the consumer {} has incompatible settings: it needs ack explicit, max-waiting 1, no max-deliver, no headers-only, and the \
-             filter {}. Let the subscriber create it, or choose another name",
+            "the consumer {} has incompatible settings: it needs ack explicit, max-waiting 1, no max-deliver, no headers-only, no \
+             memory storage, no inactive threshold (also in the stream's consumer limits), and the filter {}. Let the subscriber create it, or \
+             choose another name",
             consumer.cached_info().name,
             source.topic
         )));

@@ -26,10 +26,18 @@ pub(crate) fn detect(stream: &Stream, consumer: &Info, skipped: Option<u64>) -> 
     let is_lost = |next: &u64| {
         *next < stream.cached_info().state.first_sequence && description != format!("{ACCEPTED}{next}")
     };
+    // The delivery after a gap may have gone to a lease that has ended. Until it is acknowledged, the acknowledged position precedes the gap.
+    let has_floor = consumer.num_ack_pending > 0 && consumer.ack_floor.consumer_sequence > 0;
+    let position = if has_floor {
+        &consumer.ack_floor
+    } else {
+        &consumer.delivered
+    };
     let first = skipped
         .into_iter()
-        .chain([consumer.delivered.stream_sequence + 1])
-        .find(is_lost)?;
+        .chain([position.stream_sequence + 1])
+        .min()
+        .filter(is_lost)?;
     (!description.starts_with(STOPPED)).then(|| format!("{STOPPED}{first}"))
 }
 

@@ -250,6 +250,63 @@ async fn stops_at_gap(topic: &str) -> bool {
 }
 
 #[tokio::test]
+async fn a_gap_stops_the_successor_of_a_process_that_died_with_the_next_message() {
+    let (url, topic) = (SERVER.url(), "unnoticed");
+    let stream = create_stream(&url, topic, Config::default()).await;
+    let publisher = NatsPublisher::new(options(&url));
+    for n in 0..4 {
+        publish(&publisher, &message(topic, "a", n)).await;
+    }
+    let config = pull::Config {
+        durable_name: Some("billing".to_owned()),
+        max_waiting: 1,
+        filter_subject: topic.to_owned(),
+        ack_wait: Duration::from_secs(1),
+        ..pull::Config::default()
+    };
+    let dying = stream.create_consumer(config).await.unwrap();
+    let fetch = async || {
+        let mut fetched = dying.fetch().max_messages(1).messages().await.unwrap();
+        futures::StreamExt::next(&mut fetched).await.unwrap().unwrap()
+    };
+    fetch().await.double_ack().await.unwrap();
+    for sequence in [3, 2, 1] {
+        stream.delete_message(sequence).await.unwrap();
+    }
+    assert_eq!(fetch().await.info().unwrap().stream_sequence, 4);
+
+    let subscribe = || NatsSubscriber::new(redelivering(&url), topic, "billing");
+    let (is_final, stop) = subscription_refusal(subscribe()).await;
+    assert!(is_final && stop.contains("are gone (from sequence 2 "), "{stop}");
+    accept_loss(&stream, &stop).await;
+    assert_eq!(number(&receive_after_failures(&mut subscribe()).await), 3);
+}
+
+#[tokio::test]
+async fn a_consumer_that_the_server_may_forget_is_refused() {
+    let url = SERVER.url();
+    for (topic, inactive_threshold, memory_storage) in
+        [("idle", TIMEOUT * 10, false), ("volatile", Duration::ZERO, true)]
+    {
+        let stream = create_stream(&url, topic, Config::default()).await;
+        let config = pull::Config {
+            durable_name: Some("billing".to_owned()),
+            max_waiting: 1,
+            filter_subject: topic.to_owned(),
+            inactive_threshold,
+            memory_storage,
+            ..pull::Config::default()
+        };
+        stream.create_consumer(config).await.unwrap();
+        let subscriber = NatsSubscriber::new(options(&url), topic, "billing");
+        assert_failure(
+            subscription_refusal(subscriber).await,
+            (true, "no memory storage, no inactive threshold"),
+        );
+    }
+}
+
+#[tokio::test]
 async fn the_removal_of_consumed_messages_stops_nothing() {
     let (url, topic) = (SERVER.url(), "consumed");
     let stream = create_stream(&url, topic, Config::default()).await;
