@@ -66,7 +66,7 @@ async fn nothing_is_published_until_a_new_log_is_complete() {
     // The delay, in microseconds for each key, keeps the rewrite from ending.
     for command in [
         "SET slow 1",
-        "CONFIG SET rdb-key-save-delay 600000000",
+        "CONFIG SET rdb-key-save-delay 90000000",
         "CONFIG SET appendonly yes",
     ] {
         run(&url, command).await.unwrap();
