@@ -45,7 +45,7 @@ const MAX_HEARTBEAT_INTERVAL: Duration = Duration::from_secs(3);
 const MAX_SESSION: Duration = Duration::from_secs(3600);
 const POLL_INTERVAL: Duration = Duration::from_secs(300);
 
-const CONSUMER: [(&str, &str); 10] = [
+const CONSUMER: [(&str, &str); 11] = [
     // In the newer protocol the brokers choose the session timeout. With this assignor a rebalance revokes all partitions.
     ("group.protocol", "classic"),
     ("partition.assignment.strategy", "range"),
@@ -53,6 +53,8 @@ const CONSUMER: [(&str, &str); 10] = [
     ("enable.auto.offset.store", "false"),
     ("auto.offset.reset", "error"),
     ("isolation.level", "read_committed"),
+    // A broker sends batches from its disk unchecked, and librdkafka by default delivers a corrupt one.
+    ("check.crcs", "true"),
     // Bounds the memory for fetched records. With a full queue the client would otherwise rest for a second.
     ("queued.max.messages.kbytes", "8192"),
     ("queued.min.messages", "10000"),
