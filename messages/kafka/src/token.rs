@@ -36,6 +36,18 @@ impl Token {
             expires_at: expires_at.unwrap_or_else(|| SystemTime::now() + ASSUMED_LIFETIME),
         }
     }
+
+    /// Refuses a value that SASL cannot carry, because librdkafka's own error quotes it.
+    fn check(self) -> Result<Self, BoxError> {
+        let is_allowed = |c: char| c.is_ascii_graphic() || matches!(c, ' ' | '\t' | '\r' | '\n');
+        match self.value.chars().all(is_allowed) {
+            true => Ok(self),
+            false => Err(
+                "it has a character that is not printable ASCII: remove any byte order mark or color code"
+                    .into(),
+            ),
+        }
+    }
 }
 
 impl fmt::Debug for Token {
@@ -82,6 +94,7 @@ impl TokenProvider {
     async fn get(&self) -> Result<Token, Failure> {
         let token = timeout(REQUEST_TIMEOUT, self.0()).await;
         let token = token.unwrap_or_else(|_| Err("timed out".into()));
+        let token = token.and_then(Token::check);
         token.map_err(|error| {
             Failure::Unavailable(format!("cannot get a token for Kafka ({})", error_chain(&*error)))
         })
@@ -132,6 +145,20 @@ impl CurrentToken {
                 .unwrap_or_default()
                 .as_millis()
                 .min(i64::MAX as u128 / 1000) as i64,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_token_with_a_stray_character_is_refused_and_not_quoted() {
+        assert!(Token::new("hidden.a-b_c=", None).check().is_ok());
+        for value in ["\u{feff}hidden", "\u{1b}[0mhidden", "hidden\0"] {
+            let checked = Token::new(value, None).check();
+            assert!(checked.is_err_and(|error| !error.to_string().contains("hidden")));
         }
     }
 }
