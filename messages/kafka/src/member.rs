@@ -16,7 +16,7 @@ use rdkafka::types::RDKafkaRespErr;
 use rdkafka::{ClientConfig, Message as _, Offset, TopicPartitionList};
 use tokio::select;
 use tokio::sync::mpsc;
-use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 use unanimo_messages::broker::{DeliverySender, Failure};
 use unanimo_messages::{Delivery, Message};
 
@@ -236,7 +236,7 @@ impl Member<'_> {
             }
             // A member without room has to poll nevertheless, or it would hold up a rebalance. A pause discards the fetched records, so it
             // begins only after a wait.
-            if !is_paused && timeout_at(next_commit, room()).await.is_err() {
+            if !is_paused && timeout(COMMIT_INTERVAL, room()).await.is_err() {
                 is_paused = true;
                 self.set_paused(true).await?;
             }
