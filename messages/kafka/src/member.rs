@@ -360,9 +360,43 @@ impl Member<'_> {
         } else {
             // A pause cancels a seek after which no record has arrived.
             self.seek(self.progress.seeks()).await?;
+            self.check_fetching(assigned.clone()).await?;
             consumer.resume(&assigned)
         };
         changed.map_err(|error| subscription.failure(code(error)))
+    }
+
+    /// Fails if the client has given up one of these paused partitions. It does so at an offset that is out of range, and a pause discards
+    /// that error with the fetched records. The next membership receives the error again.
+    async fn check_fetching(&self, mut paused: TopicPartitionList) -> Result<(), Failure> {
+        let Offsets {
+            subscription,
+            consumer,
+            ..
+        } = self.offsets;
+        if paused.count() == 0 {
+            return Ok(());
+        }
+        // The client refuses this seek and keeps its position, but answers `State` only for a partition that it does not fetch.
+        paused
+            .set_all_offsets(Offset::Stored)
+            .map_err(|error| subscription.failure(code(error)))?;
+        let has_given_up = consumer.call(move |consumer, _| {
+            let answers = consumer
+                .seek_partitions(paused.clone(), REQUEST_TIMEOUT)
+                .map_err(code)?;
+            let entries = answers.elements();
+            Ok(entries
+                .iter()
+                .any(|entry| entry.error().map_err(code) == Err(Code::State)))
+        });
+        match has_given_up.await.map_err(|code| subscription.failure(code))? {
+            true => Err(changed(
+                &subscription.topic,
+                "has a partition whose offset may be out of range",
+            )),
+            false => Ok(()),
+        }
     }
 
     async fn seek(&self, positions: Vec<Position>) -> Result<(), Failure> {
