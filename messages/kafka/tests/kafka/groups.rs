@@ -46,7 +46,6 @@ async fn the_messages_of_a_killed_process_go_to_the_next_one() {
             ..options_at(&address)
         };
         let mut subscriber = subscribe(options, "killed");
-        settle_in_order(0..1, &mut subscriber).await;
         let _held = receive_nth(1, &mut subscriber).await;
         println!("\nholding");
         // Ends with its parent.
@@ -54,6 +53,11 @@ async fn the_messages_of_a_killed_process_go_to_the_next_one() {
         return;
     }
     create_filled_topic("killed", 2).await;
+    // A stall can end the child's short session, and with it an acknowledgement, so another member settles the first message.
+    let mut first = subscribe(options(), "killed");
+    settle_in_order(0..1, &mut first).await;
+    until_committed("killed", 1).await;
+    first.close().await;
     let mut child = Command::new(std::env::current_exe().unwrap())
         .args([
             "--exact",
@@ -67,7 +71,6 @@ async fn the_messages_of_a_killed_process_go_to_the_next_one() {
         .unwrap();
     let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
     while lines.next_line().await.unwrap().unwrap() != "holding" {}
-    until_committed("killed", 1).await;
     child.kill().await.unwrap();
     assert_eq!(number(&receive(&mut subscribe(options(), "killed")).await), 1);
 }
