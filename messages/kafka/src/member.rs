@@ -288,10 +288,13 @@ impl Member<'_> {
                 .health
                 .failure()
                 .unwrap_or_else(|| self.offsets.subscription.failure(code))),
-            Code::AutoOffsetReset | Code::LogTruncation => {
+            code @ (Code::AutoOffsetReset | Code::LogTruncation) => {
                 // In a recreated topic the positions mean nothing.
                 self.check_topic().await?;
-                Err(self.offsets.stop(self.progress.positions()).await)
+                Err(self
+                    .offsets
+                    .stop(self.progress.positions(), code == Code::LogTruncation)
+                    .await)
             }
             code => Err(self.offsets.subscription.failure(code)),
         }

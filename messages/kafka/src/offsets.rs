@@ -182,7 +182,7 @@ impl Offsets<'_> {
     }
 
     /// Stops the subscription after the client has found one of these positions invalid. It does not say which.
-    pub(crate) async fn stop(&self, positions: Vec<Position>) -> Failure {
+    pub(crate) async fn stop(&self, positions: Vec<Position>, is_truncation: bool) -> Failure {
         let mut lost = Vec::new();
         for &(partition, next) in &positions {
             let cause = match self.watermarks(partition).await {
@@ -193,6 +193,8 @@ impl Offsets<'_> {
                 Ok((_, end)) if next > end => {
                     format!("partition {partition} was truncated to before offset {next}")
                 }
+                // The next membership finds the offset out of range again, but would not find a truncation again.
+                Err(failure) if !is_truncation => return failure,
                 _ => continue,
             };
             lost.push(((partition, next), cause));

@@ -122,8 +122,9 @@ impl CurrentToken {
                 let remaining = sender.borrow().expires_at.duration_since(SystemTime::now());
                 sleep((remaining.unwrap_or_default() / 2).max(MIN_INTERVAL)).await;
                 // If the token expires, the client fails, and the next one reports the provider's error.
-                if let Ok(token) = provider.get().await {
-                    sender.send_replace(token);
+                match provider.get().await {
+                    Ok(token) => drop(sender.send_replace(token)),
+                    Err(error) => tracing::warn!(%error, "token not renewed"),
                 }
             }
         });
