@@ -23,9 +23,10 @@ pub(crate) fn detect(stream: &Stream, consumer: &Info, skipped: Option<u64>) -> 
         return None;
     }
     let description = consumer.config.description.as_deref().unwrap_or_default();
-    let is_lost = |next: &u64| {
-        *next < stream.cached_info().state.first_sequence && description != format!("{ACCEPTED}{next}")
-    };
+    let accepted = description
+        .strip_prefix(ACCEPTED)
+        .and_then(|first| first.parse().ok());
+    let is_lost = |next: &u64| *next < stream.cached_info().state.first_sequence && Some(*next) > accepted;
     // The delivery after a gap may have gone to a lease that has ended. Until it is acknowledged, the acknowledged position precedes the gap.
     let has_floor = consumer.num_ack_pending > 0 && consumer.ack_floor.consumer_sequence > 0;
     let position = if has_floor {
@@ -36,8 +37,8 @@ pub(crate) fn detect(stream: &Stream, consumer: &Info, skipped: Option<u64>) -> 
     let first = skipped
         .into_iter()
         .chain([position.stream_sequence + 1])
-        .min()
-        .filter(is_lost)?;
+        .filter(is_lost)
+        .min()?;
     (!description.starts_with(STOPPED)).then(|| format!("{STOPPED}{first}"))
 }
 
