@@ -29,6 +29,7 @@ async fn main() -> Result<(), BoxError> {
         ..PubSubOptions::new("shop", "none")
     };
     // Fails only if a provider is installed already.
+    #[allow(deprecated, reason = "the adapter installs the same provider")]
     let _ = rustls::crypto::ring::default_provider().install_default();
     let topics = TopicAdmin::builder()
         .with_endpoint(&endpoint)
