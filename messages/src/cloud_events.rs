@@ -1,5 +1,8 @@
 //! The headers of a message at a broker: the attributes of CloudEvents 1.0 in binary mode, `traceparent` and `unanimo-transaction`.
 
+// Only the module `broker` exports the names.
+#![cfg_attr(not(feature = "broker"), allow(unreachable_pub))]
+
 use prost_types::Timestamp;
 
 use crate::message::Message;
@@ -14,6 +17,9 @@ pub const CONTENT_TYPE: &str = "content-type";
 pub const TRACE_PARENT: &str = "traceparent";
 /// The header with the distributed transaction that sent the message.
 pub const TRANSACTION: &str = "unanimo-transaction";
+/// The header that carries other headers, as a JSON object: those for which SQS has no room, and the outbox's column `headers`, which
+/// Debezium's router cannot split. [`RawMessage::parse`](crate::RawMessage::parse) unpacks it.
+pub const PACKED_HEADERS: &str = "unanimo-headers";
 
 /// Whether a header affects how a message is read or traced, so that an adapter rejects the message if the value is not text. `prefix`
 /// begins the names of attributes in the broker's CloudEvents binding.

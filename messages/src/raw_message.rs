@@ -14,14 +14,11 @@ use bytes::Bytes;
 use prost_types::Timestamp;
 use serde_json::value::RawValue;
 
-use crate::cloud_events::{CONTENT_TYPE, EXTENSION, TRACE_PARENT, TRANSACTION, VERSION};
+use crate::cloud_events::{CONTENT_TYPE, EXTENSION, PACKED_HEADERS, TRACE_PARENT, TRANSACTION, VERSION};
 use crate::message::Message;
 use crate::subscriber::Unreadable;
 
 const STRUCTURED: &str = "application/cloudevents";
-
-/// The header in which Debezium sends the outbox's column `headers`, a JSON object, because its router cannot split a column.
-const PACKED_HEADERS: &str = "unanimo-headers";
 
 /// Names and values, of headers or of attributes.
 type Fields = BTreeMap<String, String>;

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use rdkafka::error::RDKafkaErrorCode as Code;
-use unanimo_messages::broker::{Failure, refuse_setting};
+use unanimo_messages::broker::{Failure, refuse_setting, refuse_settings};
 
 use crate::failure::topic_failure;
 
@@ -42,18 +42,13 @@ pub(crate) fn check_settings(
         }
         Err(code) => return Err(topic_failure(code, topic)),
     };
-    let refusals = unsafe_settings(replicas, &settings).filter_map(|Rule { name, safe, loss, .. }| {
+    refuse_settings(unsafe_settings(replicas, &settings).map(|Rule { name, safe, loss, .. }| {
         let problem = format!(
             "the Kafka topic {topic} has {name}={}, so {loss}. Run kafka-configs.sh --alter --topic {topic} --add-config {name}={safe}",
             settings[name]
         );
-        refuse_setting(name, &problem).err()
-    });
-    let refusals: Vec<String> = refusals.map(|failure| failure.to_string()).collect();
-    match refusals.is_empty() {
-        true => Ok(()),
-        false => Err(Failure::Unavailable(refusals.join("; "))),
-    }
+        (name, problem)
+    }))
 }
 
 struct Rule {

@@ -9,7 +9,7 @@ use async_nats::jetstream::stream::{
 };
 use async_nats::jetstream::{self, ErrorCode};
 use serde_json::{Value, json};
-use unanimo_messages::broker::{Failure, refuse_setting};
+use unanimo_messages::broker::{Failure, refuse_setting, refuse_settings};
 
 use crate::session::Connection;
 
@@ -20,18 +20,10 @@ const OTHER_DOMAIN: &str = "If the stream is in another JetStream domain, set th
 
 /// Refuses a topic whose stream can lose a confirmed message. Names all such settings at once.
 pub(crate) async fn check(connection: &Connection, topic: &str) -> Result<(), Failure> {
-    let problems = match problems(connection, topic).await {
-        Ok(problems) => problems,
+    match problems(connection, topic).await {
+        Ok(problems) => refuse_settings(problems),
         // The failure has the better remedy: a permission, a domain, or a stream.
-        Err(failure) => return refuse_setting(HIDDEN, "").map_err(|_| failure),
-    };
-    let refusals = problems
-        .iter()
-        .filter_map(|(name, problem)| refuse_setting(name, problem).err());
-    let refusals: Vec<String> = refusals.map(|failure| failure.to_string()).collect();
-    match refusals.is_empty() {
-        true => Ok(()),
-        false => Err(Failure::Unavailable(refusals.join("; "))),
+        Err(failure) => refuse_setting(HIDDEN, "").or(Err(failure)),
     }
 }
 

@@ -1,9 +1,8 @@
 //! The CloudEvents binding for Pub/Sub: the headers are attributes, the payload is the data, and the key is also the ordering key.
 
 use google_cloud_pubsub::model::Message as PubSubMessage;
+use unanimo_messages::broker::EXTENSION as PREFIX;
 use unanimo_messages::{Message, RawMessage, Unreadable};
-
-const PREFIX: &str = "ce-";
 
 /// Begins the names of the attributes that Pub/Sub and its clients add, such as `googclient_schemaname`.
 const RESERVED: &str = "goog";

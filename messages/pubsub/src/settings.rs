@@ -6,7 +6,7 @@
 
 use google_cloud_gax::error::rpc::Code;
 use google_cloud_pubsub::model::{ExpirationPolicy, Subscription};
-use unanimo_messages::broker::{Failure, refuse_setting};
+use unanimo_messages::broker::{Failure, refuse_setting, refuse_settings};
 
 use crate::connection::{Connection, RequestError};
 
@@ -102,14 +102,6 @@ pub(crate) fn check_subscription(subscription: &Subscription, topic: &str) -> Re
             ),
         ),
     ];
-    let refusals: Vec<String> = rules
-        .into_iter()
-        .filter(|(_, is_broken, _)| *is_broken)
-        .filter_map(|(setting, _, problem)| refuse_setting(setting, &format!("{name} {problem}")).err())
-        .map(|failure| failure.to_string())
-        .collect();
-    match refusals.is_empty() {
-        true => Ok(()),
-        false => Err(Failure::Unavailable(refusals.join("; "))),
-    }
+    let broken = rules.into_iter().filter(|(_, is_broken, _)| *is_broken);
+    refuse_settings(broken.map(|(setting, _, problem)| (setting, format!("{name} {problem}"))))
 }

@@ -1,7 +1,7 @@
 //! Refuses a server whose settings can lose a message that it has confirmed.
 
 use redis::{Cmd, Value};
-use unanimo_messages::broker::{Failure, refuse_setting};
+use unanimo_messages::broker::{Failure, refuse_settings};
 
 use crate::entry::{array, text};
 use crate::session::Connection;
@@ -44,14 +44,13 @@ const RULES: [Rule; 3] = [
 
 /// Names all unsafe settings at once, so that the operator corrects them in one step.
 pub(crate) async fn check(connection: &Connection) -> Result<(), Failure> {
-    let mut refusals = Vec::new();
+    let info = info(connection).await?;
+    let mut problems = Vec::new();
     for rule in &RULES {
         let Rule { name, safe, loss, .. } = rule;
         let server = &connection.server;
-        let value = match (setting(connection, name).await?, rule.field) {
-            (None, Some(name)) => field(&info(connection).await?, name).map(str::to_owned),
-            (value, _) => value,
-        };
+        let value = setting(connection, name).await?;
+        let value = value.or_else(|| field(&info, rule.field?).map(str::to_owned));
         let problem = match value {
             Some(value) if (rule.is_safe)(&value) => continue,
             Some(value) => format!(
@@ -63,16 +62,10 @@ pub(crate) async fn check(connection: &Connection) -> Result<(), Failure> {
                  +config|get`"
             ),
         };
-        refusals.extend(
-            refuse_setting(name, &problem)
-                .err()
-                .map(|failure| failure.to_string()),
-        );
+        problems.push((*name, problem));
     }
-    match refusals.is_empty() {
-        true => check_first_rewrite(connection).await,
-        false => Err(Failure::Unavailable(refusals.join("; "))),
-    }
+    refuse_settings(problems)?;
+    check_first_rewrite(connection).await
 }
 
 /// After `CONFIG SET appendonly yes` the setting shows at once, but a restart finds the log only once its first rewrite has ended.

@@ -8,7 +8,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use sha2::{Digest as _, Sha256};
-use unanimo_messages::broker::{EXTENSION as PREFIX, Failure};
+use unanimo_messages::broker::{EXTENSION as PREFIX, Failure, PACKED_HEADERS};
 use unanimo_messages::{Mark, Message, RawMessage, Unreadable};
 
 const SUBJECT: &str = "ce-subject";
@@ -18,9 +18,6 @@ const ENCODING: &str = "ce-datacontentencoding";
 const BASE64: &str = "base64";
 /// Placeholder for an empty payload, because SQS refuses an empty body.
 const EMPTY: &str = "empty";
-
-/// The attribute for the headers that SQS cannot carry in attributes of their own, as a JSON object. [`RawMessage::parse`] unpacks it.
-const OVERFLOW: &str = "unanimo-headers";
 
 /// SQS's maximum number of attributes.
 const MAX_ATTRIBUTES: usize = 10;
@@ -85,7 +82,7 @@ impl Entry {
     }
 }
 
-/// Moves the headers that SQS would refuse, for their names, their empty values or their number, into [`OVERFLOW`].
+/// Moves the headers that SQS would refuse, for their names, their empty values or their number, into [`PACKED_HEADERS`].
 fn pack(headers: Vec<(String, String)>) -> Result<Vec<(String, String)>, Failure> {
     let (mut own, mut overflow) = (Vec::new(), BTreeMap::new());
     for (name, value) in headers {
@@ -101,7 +98,7 @@ fn pack(headers: Vec<(String, String)>) -> Result<Vec<(String, String)>, Failure
     }
     if own.len() > MAX_ATTRIBUTES || !overflow.is_empty() {
         overflow.extend(own.split_off(own.len().min(MAX_ATTRIBUTES - 1)));
-        own.push((OVERFLOW.to_owned(), serde_json::json!(overflow).to_string()));
+        own.push((PACKED_HEADERS.to_owned(), serde_json::json!(overflow).to_string()));
     }
     Ok(own)
 }
@@ -114,7 +111,7 @@ fn is_attribute_name(name: &str) -> bool {
                 .all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_'))
     };
     let lower = name.to_ascii_lowercase();
-    let is_reserved = lower.starts_with("aws.") || lower.starts_with("amazon.") || name == OVERFLOW;
+    let is_reserved = lower.starts_with("aws.") || lower.starts_with("amazon.") || name == PACKED_HEADERS;
     name.len() <= 256 && name.split('.').all(is_word) && !is_reserved
 }
 
@@ -250,7 +247,7 @@ mod tests {
                 ("a..b", "1"),
                 ("a!", "\0"),
                 ("empty", ""),
-                (OVERFLOW, "1"),
+                (PACKED_HEADERS, "1"),
             ],
         ] {
             let sent = Message {

@@ -9,7 +9,7 @@ use std::time::Duration;
 use aws_sdk_sqs::Client;
 use aws_sdk_sqs::error::ProvideErrorMetadata as _;
 use aws_sdk_sqs::types::QueueAttributeName::{MessageRetentionPeriod, RedrivePolicy};
-use unanimo_messages::broker::{Failure, refuse_setting};
+use unanimo_messages::broker::{Failure, refuse_setting, refuse_settings};
 
 use crate::queue::{MAX_RETENTION, Queue, is_denied};
 
@@ -40,6 +40,7 @@ pub(crate) async fn check(client: &Client, queue: &Queue, role: Role) -> Result<
         Err(error) => return Err(queue.failure(&error)),
     };
     let remedy = format!("Run: aws sqs set-queue-attributes --queue-url {url} --attributes");
+    let mut problems = Vec::new();
     if attributes
         .get(&RedrivePolicy)
         .is_some_and(|policy| !policy.is_empty())
@@ -48,7 +49,7 @@ pub(crate) async fn check(client: &Client, queue: &Queue, role: Role) -> Result<
             "the queue {name} moves a message away after some deliveries, and later ones of its key overtake it. The consumer keeps its \
              own dead letters. {remedy} '{{\"RedrivePolicy\":\"\"}}'"
         );
-        refuse_setting(RedrivePolicy.as_str(), &problem)?;
+        problems.push((RedrivePolicy.as_str(), problem));
     }
     let retention = attributes
         .get(&MessageRetentionPeriod)
@@ -57,7 +58,7 @@ pub(crate) async fn check(client: &Client, queue: &Queue, role: Role) -> Result<
         let problem = format!(
             "the queue {name} drops messages after {seconds} s, and tells no consumer. {remedy} MessageRetentionPeriod={MAX_RETENTION}"
         );
-        refuse_setting(MessageRetentionPeriod.as_str(), &problem)?;
+        problems.push((MessageRetentionPeriod.as_str(), problem));
     }
-    Ok(())
+    refuse_settings(problems)
 }

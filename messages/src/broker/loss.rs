@@ -15,11 +15,24 @@ use super::Failure;
 ///
 /// `UNANIMO_ACCEPT_DATA_LOSS` does not name the setting. The failure is temporary, because the broker can be corrected while messages wait.
 pub fn refuse_setting(name: &str, problem: &str) -> Result<(), Failure> {
-    match is_accepted(name) {
+    refuse_settings([(name, problem.to_owned())])
+}
+
+/// Refuses several settings in one failure, so that the operator corrects them in one step. Each has a name and a problem, as for
+/// [`refuse_setting`].
+///
+/// # Errors
+///
+/// `UNANIMO_ACCEPT_DATA_LOSS` does not name all of them.
+pub fn refuse_settings<'a>(problems: impl IntoIterator<Item = (&'a str, String)>) -> Result<(), Failure> {
+    let refused = problems.into_iter().filter(|(name, _)| !is_accepted(name));
+    let refusals = refused.map(|(name, problem)| {
+        format!("unsafe setting {name}: {problem}. To accept the loss, add {name} to the environment variable {ACCEPT}")
+    });
+    let refusals: Vec<String> = refusals.collect();
+    match refusals.is_empty() {
         true => Ok(()),
-        false => Err(Failure::Unavailable(format!(
-            "unsafe setting {name}: {problem}. To accept the loss, add {name} to the environment variable {ACCEPT}"
-        ))),
+        false => Err(Failure::Unavailable(refusals.join("; "))),
     }
 }
 
