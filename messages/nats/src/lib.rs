@@ -37,6 +37,7 @@ mod options;
 mod order;
 mod publisher;
 mod reader;
+mod request;
 mod session;
 mod source;
 mod stall;

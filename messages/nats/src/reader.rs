@@ -7,9 +7,8 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use async_nats::jetstream::AckKind;
-use async_nats::jetstream::consumer::pull::BatchConfig;
 use async_nats::jetstream::consumer::{Info, PullConsumer};
-use async_nats::{StatusCode, Subscriber, jetstream};
+use async_nats::{StatusCode, jetstream};
 use futures::StreamExt as _;
 use tokio::time::{Instant, sleep, sleep_until};
 use unanimo_messages::Delivery;
@@ -19,20 +18,11 @@ use crate::consumer;
 use crate::headers;
 use crate::loss::{self, Cursor};
 use crate::order::Order;
+use crate::request::{HEARTBEAT, Request, failure};
 use crate::session::Connection;
 use crate::source::{LatestDelivery, Lease, NatsReceipt, Position, Source};
 use crate::stall::StallDetector;
 use crate::stream::is_dedicated;
-
-/// Expiry of a pull request. Until it expires, the server refuses the pull requests of other processes, even if this process is cut off
-/// from the network.
-const EXPIRES: Duration = Duration::from_secs(30);
-
-/// Maximum messages for one request, unless the consumer has a limit. Effectively unlimited: the request expires first.
-const BATCH: usize = 1_000_000_000;
-
-/// Interval of the server's heartbeats during a request.
-const HEARTBEAT: Duration = Duration::from_secs(5);
 
 /// Retry delay after a failure, and polling interval while another process reads.
 const RETRY_AFTER: Duration = Duration::from_millis(500);
@@ -95,8 +85,10 @@ impl Reader {
     }
 
     async fn read(&mut self) {
+        let mut is_watching = false;
         loop {
-            let ended = self.pull().await;
+            let ended = self.pull(is_watching).await;
+            is_watching = matches!(ended, Ok(PullOutcome::Vacant));
             self.source.lease.send_replace(None);
             match ended {
                 Ok(PullOutcome::Lost) => {
@@ -127,8 +119,8 @@ impl Reader {
         }
     }
 
-    /// Requests and delivers messages while this process is the reader.
-    async fn pull(&mut self) -> Result<PullOutcome, Failure> {
+    /// Requests and delivers messages while this process is the reader. `is_watching` if the previous attempt found no reader.
+    async fn pull(&mut self, is_watching: bool) -> Result<PullOutcome, Failure> {
         let connection = self.source.connection().await?;
         let (stream, consumer) =
             consumer::find(&connection, &self.source, self.has_subscribed, self.skipped).await?;
@@ -139,7 +131,7 @@ impl Reader {
         let delivery = info.delivered.consumer_sequence;
         let has_progressed = replace(&mut self.last_delivery, delivery) != delivery;
         // Since NATS 2.11.6 the server drops a second request silently, so the reader cannot rely on `Exceeded MaxWaiting`.
-        if info.num_waiting > 0 || (self.is_standby && has_progressed) {
+        if info.num_waiting > 0 || ((self.is_standby || is_watching) && has_progressed) {
             return Ok(PullOutcome::OtherReader);
         }
         if !self.begin_lease(&connection, consumer.cached_info()).await? {
@@ -148,7 +140,7 @@ impl Reader {
         // Watches for denied pull requests and acknowledgements here, because the calls that send them get no reply from the server.
         let mut failed = pin!(connection.until_failure(&[".API.CONSUMER.MSG.NEXT", "$JS.ACK"]));
         let mut cursor = is_dedicated(&stream, &self.source.topic).then(|| Cursor::new(&stream, info));
-        let mut request = Request::send(&connection, &consumer).await?;
+        let mut request = Request::send(&connection, &consumer, None).await?;
         let mut order = match info.num_ack_pending == 0 && self.reorder_buffer.is_empty() {
             true => Order::after_acknowledged(delivery),
             false => Order::default(),
@@ -180,6 +172,7 @@ impl Reader {
             last_received = Instant::now();
             match (message.status, message.description.as_deref()) {
                 (None | Some(StatusCode::OK), _) => {
+                    request.largest = request.largest.max(Some(message.length));
                     if let Some(number) = self.buffer(&connection, message, cursor.as_mut()) {
                         order.record(number);
                         request.remaining -= 1;
@@ -190,7 +183,7 @@ impl Reader {
                     }
                     // The server ends a fulfilled request without a status.
                     if request.remaining == 0 {
-                        request = Request::send(&connection, &consumer).await?;
+                        request = Request::send(&connection, &consumer, request.largest).await?;
                     }
                     if order.is_intact {
                         self.deliver_buffered().await;
@@ -201,7 +194,9 @@ impl Reader {
                 (Some(StatusCode::TIMEOUT), _) if request.expires_at.elapsed() > RETRY_AFTER => {
                     return Ok(PullOutcome::Lost);
                 }
-                (Some(StatusCode::TIMEOUT), _) => request = Request::send(&connection, &consumer).await?,
+                (Some(StatusCode::TIMEOUT), _) => {
+                    request = Request::send(&connection, &consumer, request.largest).await?
+                }
                 (Some(_), Some("Exceeded MaxWaiting")) => return Ok(PullOutcome::OtherReader),
                 (Some(status), description) => {
                     let (name, description) = (&self.source.name, description.unwrap_or_default());
@@ -288,46 +283,6 @@ impl Reader {
     }
 }
 
-/// A pull request. Dropping it ends the request.
-struct Request {
-    messages: Subscriber,
-    /// How many more messages it may bring.
-    remaining: usize,
-    expires_at: Instant,
-}
-
-impl Request {
-    /// Requests as much as the consumer allows. It inherits `max_request_batch` from the server.
-    async fn send(connection: &Connection, consumer: &PullConsumer) -> Result<Self, Failure> {
-        let config = &consumer.cached_info().config;
-        let batch = usize::try_from(config.max_batch)
-            .ok()
-            .filter(|limit| *limit > 0)
-            .unwrap_or(BATCH);
-        let expires = match config.max_expires.is_zero() {
-            true => EXPIRES,
-            false => config.max_expires.min(EXPIRES),
-        };
-        let expires_at = Instant::now() + expires;
-        let inbox = connection.client.new_inbox();
-        let messages = connection.client.subscribe(inbox.clone()).await;
-        let messages = messages.map_err(|error| failure(&error))?;
-        let request = BatchConfig {
-            batch,
-            expires: Some(expires),
-            idle_heartbeat: HEARTBEAT.min(expires / 3),
-            ..BatchConfig::default()
-        };
-        let requested = consumer.request_batch(request, inbox.into()).await;
-        requested.map_err(|error| failure(&error))?;
-        Ok(Self {
-            messages,
-            remaining: batch,
-            expires_at,
-        })
-    }
-}
-
 async fn extend_deadlines(source: &Source) {
     loop {
         sleep(redelivery_time(source.options.redeliver_after) / 3).await;
@@ -348,8 +303,4 @@ async fn extend_deadlines(source: &Source) {
             );
         }
     }
-}
-
-fn failure(error: &dyn std::error::Error) -> Failure {
-    Failure::Unavailable(format!("cannot receive from NATS: {error}"))
 }

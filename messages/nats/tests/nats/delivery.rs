@@ -12,7 +12,7 @@ use unanimo_messages_nats::{NatsPublisher, NatsSubscriber};
 
 use crate::orders::until;
 use crate::outcomes::{assert_failure, publish, subscription_refusal};
-use crate::server::{SERVER, connect, create_stream, options, redelivering};
+use crate::server::{SERVER, connect, create_stream, options, receive_after_failures, redelivering};
 use crate::support::{TIMEOUT, fresh_folder, message, receive};
 use crate::{guarantees, standby};
 
@@ -167,4 +167,33 @@ async fn a_plain_message_has_its_deduplication_id() {
         ("8", topic, &b"2"[..])
     );
     assert!(read.headers.is_empty(), "{:?}", read.headers);
+}
+
+/// Together the messages exceed what the server lets wait for a connection.
+#[tokio::test]
+async fn a_backlog_of_large_messages_does_not_break_the_connection() {
+    let limits = [("max_pending", "24MB"), ("write_deadline", "60s")];
+    let server = NatsServer::start(&fresh_folder(), &limits).unwrap();
+    let (topic, options) = ("large", options(&server.url()));
+    create_stream(&server.url(), topic, Config::default()).await;
+    let publisher = NatsPublisher::new(options.clone());
+    let size = 1_000_000;
+    for number in 0..100 {
+        let large = Message {
+            id: number.to_string(),
+            payload: vec![b'x'; size].into(),
+            ..guarantees::whole_message(topic)
+        };
+        publish(&publisher, &large).await;
+    }
+
+    let mut subscriber = NatsSubscriber::new(options, topic, "billing");
+    for number in 0..100 {
+        let delivery = receive_after_failures(&mut subscriber).await;
+        let message = delivery.message.unwrap();
+        assert_eq!((message.id, message.payload.len()), (number.to_string(), size));
+        subscriber.acknowledge(vec![delivery.receipt]).await.unwrap();
+        let log = std::fs::read_to_string(server.log()).unwrap();
+        assert!(!log.contains("MaxPending"), "{log}");
+    }
 }
