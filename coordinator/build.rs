@@ -67,10 +67,10 @@ fn watched_paths() -> Vec<PathBuf> {
         [
             "src",
             "../core/src",
-            "../journal/src",
+            "../internal/journal/src",
             "../proto/src",
-            "../table/src",
-            "../trace/src",
+            "../internal/table/src",
+            "../internal/trace/src",
         ]
         .map(PathBuf::from)
         .to_vec()

@@ -7,7 +7,7 @@
 use std::sync::OnceLock;
 
 /// A planted bug. `jepsen-style-tests/README.md` covers the M mutants. The F mutants are for the full-stack simulation: see
-/// `full-stack/README.md`.
+/// `testing/full-stack/README.md`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[allow(missing_docs, reason = "`breaks` describes each variant")]
 pub enum Mutant {

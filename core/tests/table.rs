@@ -323,7 +323,7 @@ fn a_commit_based_on_a_vote_of_an_earlier_generation_is_not_recorded() {
 }
 
 /// If the Abort raised the witness, the participant would look like an old copy at its next start. The simulator has a script for this case
-/// (`simulation/tests/scripts`: a disk is replaced by a complete copy).
+/// (`testing/simulation/tests/scripts`: a disk is replaced by a complete copy).
 #[test]
 fn an_abort_with_a_vote_of_an_earlier_generation_does_not_raise_the_registered_witness() {
     let mut table = DecisionTable::new();

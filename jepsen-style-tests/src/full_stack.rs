@@ -2,7 +2,7 @@
 //!
 //! It is a separate program, because tokio accepts a seed only if compiled with `tokio_unstable`, which no shipped program
 //! should use. This module builds it in its own target folder, runs the checkers on the history and evidence of each seed, and
-//! merges their findings with the program's. See `full-stack/README.md`.
+//! merges their findings with the program's. See `testing/full-stack/README.md`.
 
 use std::io;
 use std::path::{Path, PathBuf};

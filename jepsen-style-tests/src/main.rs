@@ -133,7 +133,7 @@ struct SoakArguments {
 #[derive(Debug, Args)]
 struct Simulation {
     /// Run the real coordinator and participant, with gRPC and Raft, on a simulated network and simulated disks: see
-    /// full-stack/README.md.
+    /// testing/full-stack/README.md.
     #[arg(long, conflicts_with_all = ["script", "shrink", "save", "hashes", "stop"])]
     full_stack: bool,
     /// The path of a prebuilt `unanimo-full-stack`. If omitted, a release build is made.
@@ -221,14 +221,14 @@ async fn main() -> ExitCode {
 }
 
 async fn coordinator(config: PathBuf) -> Result<ExitCode, AnyError> {
-    local_processes::exit_with_parent()?;
+    unanimo_harness::exit_with_parent()?;
     let config = unanimo_coordinator::Config::load(&config)?;
     unanimo_coordinator::run(config, unanimo_coordinator::until_terminated()?).await?;
     Ok(ExitCode::SUCCESS)
 }
 
 async fn participant(arguments: StoreArguments) -> Result<ExitCode, AnyError> {
-    local_processes::exit_with_parent()?;
+    unanimo_harness::exit_with_parent()?;
     let config = StoreConfig {
         name: arguments.name.parse()?,
         cluster: CLUSTER.parse()?,
@@ -247,7 +247,7 @@ async fn participant(arguments: StoreArguments) -> Result<ExitCode, AnyError> {
 }
 
 async fn message_process(arguments: &messages::ProcessArguments) -> Result<ExitCode, AnyError> {
-    local_processes::exit_with_parent()?;
+    unanimo_harness::exit_with_parent()?;
     let ended = messages::run_process(arguments).await;
     ended.map_err(|error| error_chain(&*error))?;
     Ok(ExitCode::SUCCESS)

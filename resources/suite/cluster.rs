@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use local_processes::{NodeConfig, PortBlock, Processes};
 use tempfile::TempDir;
 use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;
 use unanimo_client::{Client, Decision, Operation, SubmitError};
 use unanimo_coordinator::Config;
+use unanimo_harness::{NodeConfig, PortBlock, Processes};
 use unanimo_participant::{Bytes, Participant, ParticipantOptions, ResourceManager, Statistics};
 
 use crate::dialect::connect_reserving;

@@ -41,7 +41,7 @@ mod page;
 mod participant_health;
 mod paused_leader;
 mod process;
-#[path = "../../../local-processes/src/servers/python.rs"]
+#[path = "../../../testing/harness/src/servers/python.rs"]
 mod python;
 mod recovery;
 mod reflection;

@@ -1,6 +1,6 @@
 //! A process of `unanimo serve`: its start, log, signals and exit. The caller writes the configuration.
 //!
-//! These tests cannot use `local-processes`, because it depends on the coordinator and `core/tests/layering` forbids the reverse edge.
+//! These tests cannot use `unanimo-harness`, because it depends on the coordinator and `core/tests/layering` forbids the reverse edge.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};

@@ -22,7 +22,7 @@ const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 28] = [
     // Knows nothing of the protocol, so that a service that only sends messages compiles neither gRPC nor a journal.
     (
         "unanimo-sql",
-        &["local-processes", "unanimo-core", "unanimo-dial", "unanimo-sql"],
+        &["unanimo-harness", "unanimo-core", "unanimo-dial", "unanimo-sql"],
     ),
     (
         "unanimo-client",
@@ -66,7 +66,7 @@ const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 28] = [
     (
         "unanimo-postgres",
         &[
-            "local-processes",
+            "unanimo-harness",
             "unanimo-client",
             "unanimo-coordinator",
             "unanimo-core",
@@ -81,7 +81,7 @@ const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 28] = [
     (
         "unanimo-mariadb",
         &[
-            "local-processes",
+            "unanimo-harness",
             "unanimo-client",
             "unanimo-coordinator",
             "unanimo-core",
@@ -95,7 +95,7 @@ const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 28] = [
     (
         "unanimo-messages",
         &[
-            "local-processes",
+            "unanimo-harness",
             "unanimo-client",
             "unanimo-coordinator",
             "unanimo-core",
@@ -119,7 +119,7 @@ const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 28] = [
     (
         "unanimo-messages-command",
         &[
-            "local-processes",
+            "unanimo-harness",
             "unanimo-coordinator",
             "unanimo-core",
             "unanimo-messages",
@@ -139,20 +139,20 @@ const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 28] = [
             "unanimo-core",
             "unanimo-messages",
             "unanimo-sql",
-            "local-processes",
+            "unanimo-harness",
             "unanimo-client",
             "unanimo-http",
         ],
     ),
     // The examples depend on this crate, so it may use only crates that they already use.
-    ("local-processes", &["unanimo-coordinator", "unanimo-core"]),
+    ("unanimo-harness", &["unanimo-coordinator", "unanimo-core"]),
     // This crate has no code.
     ("workspace-hack", &[]),
 ];
 
 /// The dependencies of an adapter for a PostgreSQL driver. It runs the tests of `unanimo-postgres`.
 const ADAPTER: &[&str] = &[
-    "local-processes",
+    "unanimo-harness",
     "unanimo-client",
     "unanimo-coordinator",
     "unanimo-core",
@@ -163,7 +163,7 @@ const ADAPTER: &[&str] = &[
 ];
 
 /// The dependencies of a crate for a message broker.
-const BROKER: &[&str] = &["local-processes", "unanimo-messages"];
+const BROKER: &[&str] = &["unanimo-harness", "unanimo-messages"];
 
 /// Folders of top-level crates, which may use all others.
 const TOP_LEVEL_FOLDERS: [&str; 5] = ["examples", "full-stack", "jepsen-style-tests", "bench", "testing"];

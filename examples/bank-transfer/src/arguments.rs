@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use clap::error::ErrorKind;
 use clap::{Args, CommandFactory as _, Parser, Subcommand, ValueEnum};
-use local_processes::duration;
 use unanimo_core::{Address, ClusterId, IdError};
+use unanimo_harness::duration;
 
 use crate::banks::bank_process::BankConfig;
 use crate::database::Product;
@@ -21,7 +21,7 @@ use crate::{AccountError, BankName};
 const MAX_SECONDS: usize = 3600;
 /// Allowed intervals between kills. Restarting a killed process takes a second, hence the minimum.
 const KILL_INTERVAL_RANGE: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_secs(3600);
-/// Maximum processes per bank, because all processes of a run share one [`PortBlock`](local_processes::PortBlock).
+/// Maximum processes per bank, because all processes of a run share one [`PortBlock`](unanimo_harness::PortBlock).
 const MAX_PROCESSES: i64 = 8;
 /// Allowed intervals between audits. An audit blocks new transfers for tens of milliseconds, hence the minimum.
 const AUDIT_INTERVAL_RANGE: RangeInclusive<Duration> = Duration::from_millis(20)..=Duration::from_secs(3600);

@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use local_processes::{exit_with_parent, open_log};
 use tempfile::TempDir;
 use unanimo_coordinator::{export_metrics, until_terminated, watch_exporter};
+use unanimo_harness::{exit_with_parent, open_log};
 
 use crate::arguments::{Arguments, Command, RunArguments};
 use crate::banks::bank_process;

@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use local_processes::{Flavor, MariaDbServer, PostgresServer};
 use thiserror::Error;
 use unanimo_core::TransactionId;
+use unanimo_harness::{Flavor, MariaDbServer, PostgresServer};
 use unanimo_mariadb::mysql_async::prelude::Queryable as _;
 use unanimo_mariadb::mysql_async::{self, Conn};
 use unanimo_postgres::tokio_postgres::{self, NoTls, SimpleQueryMessage};

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use local_processes::{CertificatesError, ProcessError};
 use thiserror::Error;
 use tokio::time::{Instant, sleep};
 use unanimo_client::{AnswerWhen, Client, ClientError, ClientOptions, Credentials, CredentialsError};
 use unanimo_core::IdError;
+use unanimo_harness::{CertificatesError, ProcessError};
 use unanimo_proto::transport::{BadAddress, Clock as _, PlainText, SystemClock, TcpConnector, TlsConnector};
 
 use crate::BankName;

@@ -5,8 +5,8 @@ use std::os::unix::process::ExitStatusExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use local_processes::{PortBlock, ProcessError, Processes, Program, StartOptions, participant_arguments};
 use nix::sys::signal::Signal;
+use unanimo_harness::{PortBlock, ProcessError, Processes, Program, StartOptions, participant_arguments};
 
 use crate::ServiceKind;
 use crate::crash::CRASH_AT;

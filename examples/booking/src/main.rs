@@ -8,8 +8,8 @@ use booking::cluster::{CLUSTER, Cluster};
 use booking::crash::CrashPlan;
 use booking::process::ServiceConfig;
 use clap::{Parser, Subcommand};
-use local_processes::run_example;
 use unanimo_core::Address;
+use unanimo_harness::run_example;
 
 /// Books journeys of a seat, a room and a payment at three services atomically, and audits the result.
 ///

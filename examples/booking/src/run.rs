@@ -5,13 +5,13 @@ use std::fmt;
 use std::time::Duration;
 
 use futures::StreamExt as _;
-use local_processes::ProcessError;
 use thiserror::Error;
 use tokio::time::Instant;
 use tonic::Status;
 use tonic::transport::Channel;
 use unanimo_client::{Client, ClientError, ClientOptions};
 use unanimo_core::IdError;
+use unanimo_harness::ProcessError;
 use unanimo_proto::transport::{BadAddress, Connector as _, TcpConnector};
 
 use crate::ServiceKind;

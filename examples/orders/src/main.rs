@@ -4,9 +4,9 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::{Args, Parser, Subcommand};
-use local_processes::run_example;
 use orders::demo::{Shop, run};
 use orders::{order_service, stock_service};
+use unanimo_harness::run_example;
 use unanimo_postgres_sqlx::BoxError;
 
 /// Places orders at a service on PostgreSQL and a service on MariaDB, kills both under load, and compares their databases.

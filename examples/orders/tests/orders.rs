@@ -6,13 +6,13 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use local_processes::{Flavor, MariaDbServer, make_certificates};
 use orders::checkout::{CustomerOrder, place, place_until};
 use orders::demo::{Answers, Books, Process, Shop, audit, open};
 use serde_json::{Value, json};
 use sqlx::{Connection as _, PgConnection, query_scalar, raw_sql};
 use tempfile::TempDir;
 use unanimo_client::{AbortReason, Client, ClientOptions, Decision};
+use unanimo_harness::{Flavor, MariaDbServer, make_certificates};
 use unanimo_mariadb::Connector;
 use unanimo_mariadb::mysql_async::prelude::Queryable as _;
 use unanimo_proto::transport::TcpConnector;

@@ -3,10 +3,10 @@
 use std::time::{Duration, Instant};
 
 use http::header::RETRY_AFTER;
-use local_processes::MariaDbServer;
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::block_in_place;
+use unanimo_harness::MariaDbServer;
 use unanimo_http::{Dialect, IdempotencyOptions};
 
 use crate::guarantees::drop_at_each_await;

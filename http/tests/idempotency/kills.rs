@@ -5,10 +5,10 @@ use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
 
-use local_processes::{PortBlock, exit_with_parent};
 use tokio::net::TcpListener;
 use tokio::process::{Child, Command};
 use tokio::time::sleep;
+use unanimo_harness::{PortBlock, exit_with_parent};
 use unanimo_http::Dialect;
 
 use crate::client::Client;

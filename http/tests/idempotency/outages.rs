@@ -1,8 +1,8 @@
 //! Temporary outages and crashes of the database.
 
 use http::header::RETRY_AFTER;
-use local_processes::{MariaDbServer, PostgresServer};
 use tokio::task::block_in_place;
+use unanimo_harness::{MariaDbServer, PostgresServer};
 use unanimo_http::Dialect;
 
 use crate::absent_standby::AbsentStandby;

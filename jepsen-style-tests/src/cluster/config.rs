@@ -3,8 +3,8 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use local_processes::NodeConfig;
 use toml::Table;
+use unanimo_harness::NodeConfig;
 
 use super::{Addresses, CLUSTER, Member, Product};
 
@@ -77,7 +77,7 @@ pub(super) fn participant_arguments(
 ) -> Vec<String> {
     let (name, coordinators) = (member.to_string(), addresses.coordinators());
     let mut arguments =
-        local_processes::participant_arguments("participant", &name, listen, &coordinators, data);
+        unanimo_harness::participant_arguments("participant", &name, listen, &coordinators, data);
     let reply_log = reply_log.display().to_string();
     arguments.extend(["--address", address, "--said", &reply_log].map(str::to_owned));
     if let Some(folder) = certificate {

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
-use local_processes::{Certificates, CertificatesError};
 use thiserror::Error;
 use tonic::transport::Channel;
 use unanimo_client::{Client, ClientError, ClientOptions, Credentials, CredentialsError};
 use unanimo_core::ParticipantId;
+use unanimo_harness::{Certificates, CertificatesError};
 use unanimo_proto::transport::{BadAddress, Connector, PlainText, TcpConnector, TlsConnector};
 
 use super::{Layout, Member};

@@ -4,9 +4,9 @@ use std::io;
 use std::process::ExitStatus;
 use std::time::Duration;
 
-use local_processes::{ProcessError, ServerError};
 use thiserror::Error;
 use unanimo_coordinator::OperatorError;
+use unanimo_harness::{ProcessError, ServerError};
 
 use super::{ConnectionsError, Member};
 

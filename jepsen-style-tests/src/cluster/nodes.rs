@@ -3,9 +3,9 @@
 use std::process::ExitStatus;
 use std::time::Duration;
 
-use local_processes::StartOptions;
 use tokio::time::Instant;
 use unanimo_coordinator::{Operator, OperatorError};
+use unanimo_harness::StartOptions;
 use unanimo_proto::v1::GetStatusReply;
 
 use super::{Caller, Cluster, ClusterError, ConnectionsError, Member};

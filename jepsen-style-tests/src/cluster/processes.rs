@@ -5,11 +5,11 @@ use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
 use std::time::Duration;
 
-use local_processes::{Certificates, Processes, Program, StartOptions, coordinator_arguments};
 use tokio::sync::watch;
 use tonic::transport::Channel;
 use unanimo_client::{AnswerWhen, Client, ClientError, ClientOptions};
 use unanimo_core::ClusterId;
+use unanimo_harness::{Certificates, Processes, Program, StartOptions, coordinator_arguments};
 use unanimo_proto::transport::BadAddress;
 
 use super::config::{Settings, coordinator_config, participant_arguments};

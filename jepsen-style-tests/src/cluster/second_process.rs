@@ -4,9 +4,9 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use local_processes::Program;
 use tokio::time::timeout;
 use tonic::transport::Channel;
+use unanimo_harness::Program;
 use unanimo_proto::transport::BadAddress;
 
 use super::layout::SecondProcess;

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
 
-use local_processes::PortBlock;
 use tokio::runtime::{Builder, Runtime};
+use unanimo_harness::PortBlock;
 
 use super::{Addresses, Layout, Member};
 use crate::network::{self, Host, Network};

@@ -3,7 +3,7 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use local_processes::duration;
+use unanimo_harness::duration;
 
 use super::broker::Broker;
 use super::database::DatabaseKind;

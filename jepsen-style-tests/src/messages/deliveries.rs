@@ -7,7 +7,7 @@ use std::collections::HashSet;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use local_processes::EventLog;
+use unanimo_harness::EventLog;
 use unanimo_messages::{Delivery, SubscribeError, Subscriber};
 
 use super::setup::Role;

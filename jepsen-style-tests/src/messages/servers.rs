@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::sleep;
 use std::time::Duration;
 
-use local_processes::{
+use unanimo_harness::{
     Flavor, KafkaBroker, MariaDbServer, NatsServer, PostgresServer, RabbitMqServer, RedisServer, ServerError,
     SqsServer,
 };

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
-use local_processes::{PortBlock, Processes, Program};
 use tokio::task::spawn_blocking;
+use unanimo_harness::{PortBlock, Processes, Program};
 use unanimo_messages::{BoxError, Outbox, create_consumer_tables};
 
 use super::arguments::Arguments;

@@ -43,7 +43,7 @@ pub fn chosen(names: &[String]) -> Result<Vec<Mutant>, String> {
     let known = |name: &String| match Mutant::named(name) {
         None => Err(format!("unknown mutant {name:?}")),
         Some(mutant) if plan::of(mutant).is_empty() => Err(format!(
-            "only the full-stack simulation detects mutant {name:?}; see full-stack/README.md"
+            "only the full-stack simulation detects mutant {name:?}; see testing/full-stack/README.md"
         )),
         Some(mutant) => Ok(mutant),
     };

@@ -5,9 +5,9 @@ use std::io;
 use std::path::Path;
 use std::time::SystemTime;
 
-use local_processes::EventLog;
 use tonic::Status;
 use unanimo_core::{Record, RequestHash, TransactionId};
+use unanimo_harness::EventLog;
 use unanimo_proto::storage::decode_participant_record;
 
 use crate::history::Tx;

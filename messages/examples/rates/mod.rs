@@ -14,10 +14,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use local_processes::PostgresServer;
 use serde_json::json;
 use tokio::time::sleep;
 use tokio_postgres::{Client, NoTls};
+use unanimo_harness::PostgresServer;
 use unanimo_messages::{BoxError, Message, Outbox, PublishError, Publisher, Relay, RelayOptions, Subscriber};
 
 use writers::{Mode, Turn, Writers};

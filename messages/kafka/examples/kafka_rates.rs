@@ -7,7 +7,7 @@ mod admin;
 #[path = "../../examples/rates/mod.rs"]
 mod rates;
 
-use local_processes::KafkaBroker;
+use unanimo_harness::KafkaBroker;
 use unanimo_messages::BoxError;
 use unanimo_messages_kafka::{KafkaOptions, KafkaPublisher, KafkaSubscriber, Start};
 

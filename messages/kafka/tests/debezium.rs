@@ -11,9 +11,9 @@ use std::future::pending;
 use std::sync::Mutex;
 use std::time::Duration;
 
-use local_processes::{DebeziumServer, KafkaBroker, PostgresServer};
 use tokio::task::block_in_place;
 use tokio::time::{Instant, sleep};
+use unanimo_harness::{DebeziumServer, KafkaBroker, PostgresServer};
 use unanimo_messages::{
     BoxError, Connection as _, Consumer, Database as _, Event, Inbox, Message, Outbox, PostgresConnection,
     PostgresConnector, Relay, RelayOptions, create_consumer_tables,

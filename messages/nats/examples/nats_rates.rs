@@ -5,7 +5,7 @@
 mod rates;
 
 use async_nats::jetstream::stream::Config;
-use local_processes::NatsServer;
+use unanimo_harness::NatsServer;
 use unanimo_messages::BoxError;
 use unanimo_messages_nats::{NatsOptions, NatsPublisher, NatsSubscriber, Start};
 

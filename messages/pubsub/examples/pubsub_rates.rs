@@ -7,7 +7,7 @@ mod rates;
 use google_cloud_auth::credentials::anonymous;
 use google_cloud_pubsub::client::{SubscriptionAdmin, TopicAdmin};
 use google_cloud_pubsub::model::ExpirationPolicy;
-use local_processes::PubSubServer;
+use unanimo_harness::PubSubServer;
 use unanimo_messages::BoxError;
 use unanimo_messages_pubsub::{PubSubOptions, PubSubPublisher, PubSubSubscriber};
 

@@ -6,7 +6,7 @@ mod rates;
 
 use lapin::options::QueuePurgeOptions;
 use lapin::{Connection, ConnectionProperties};
-use local_processes::RabbitMqServer;
+use unanimo_harness::RabbitMqServer;
 use unanimo_messages::{BoxError, Message, Publisher as _};
 use unanimo_messages_rabbitmq::{RabbitMqOptions, RabbitMqPublisher, RabbitMqSubscriber};
 

@@ -4,7 +4,7 @@
 #[path = "../../examples/rates/mod.rs"]
 mod rates;
 
-use local_processes::RedisServer;
+use unanimo_harness::RedisServer;
 use unanimo_messages::BoxError;
 use unanimo_messages_redis::{RedisOptions, RedisPublisher, RedisSubscriber, Start};
 

@@ -7,7 +7,7 @@ mod client;
 mod rates;
 
 use aws_sdk_sqs::types::QueueAttributeName::{FifoQueue, MessageRetentionPeriod};
-use local_processes::SqsServer;
+use unanimo_harness::SqsServer;
 use unanimo_messages::BoxError;
 use unanimo_messages_sqs::{SqsOptions, SqsPublisher, SqsSubscriber};
 

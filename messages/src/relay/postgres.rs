@@ -500,7 +500,7 @@ impl PostgresOutbox {
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
-    use local_processes::PostgresServer;
+    use unanimo_harness::PostgresServer;
 
     use super::*;
 

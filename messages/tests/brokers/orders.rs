@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use local_processes::PostgresServer;
 use tokio::time::{sleep, timeout};
 use tokio_postgres::{Client, NoTls};
+use unanimo_harness::PostgresServer;
 use unanimo_messages::{
     BoxError, Consumer, Event, Inbox, Message, Outbox, PostgresConnection, PostgresConnector, Publisher,
     Relay, RelayOptions, Subscriber, create_consumer_tables,

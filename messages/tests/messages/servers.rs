@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use std::sync::{LazyLock, Mutex};
 use std::time::Duration;
 
-use local_processes::{MariaDbServer, PostgresServer};
 use tokio::time::Instant;
+use unanimo_harness::{MariaDbServer, PostgresServer};
 use unanimo_sql::Dialect;
 
 /// Long enough for a disk that stalls.

@@ -3,11 +3,11 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use local_processes::{MariaDbServer, PostgresServer};
 use mysql_async::prelude::Queryable as _;
 use tempfile::TempDir;
 use tokio::time::sleep;
 use tokio_postgres::{NoTls, SimpleQueryMessage};
+use unanimo_harness::{MariaDbServer, PostgresServer};
 
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(180);
 

@@ -3,9 +3,9 @@
 mod joiner;
 mod participant;
 mod test_metrics;
-// Included as a file, because `local-processes` depends on the coordinator, which would then be compiled twice.
+// Included as a file, because `unanimo-harness` depends on the coordinator, which would then be compiled twice.
 #[allow(dead_code, unreachable_pub)]
-#[path = "../../../../local-processes/src/ports.rs"]
+#[path = "../../../../testing/harness/src/ports.rs"]
 mod ports;
 
 use std::collections::BTreeSet;

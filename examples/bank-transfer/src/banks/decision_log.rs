@@ -6,8 +6,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use local_processes::EventLog;
 use unanimo_core::{Timestamp, TransactionId};
+use unanimo_harness::EventLog;
 use unanimo_participant::shared_journal::SharedJournal;
 use unanimo_participant::{
     BindingTable, Durable, LockHolder, Preparation, ResourceError, ResourceManager, Settlement,

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
-use local_processes::EventLog;
 use unanimo_core::table::{ClusterIdentity, Witness};
 use unanimo_core::{Generation, RequestHash, Timestamp, TransactionId};
+use unanimo_harness::EventLog;
 use unanimo_participant::shared_journal::{JournalFuture, Lookup, Promise, SharedJournal, SharedState};
 use unanimo_proto::transport::{Clock as _, SystemClock};
 

@@ -5,12 +5,12 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use local_processes::ProcessError;
 use thiserror::Error;
 use tokio::time::timeout;
 use tonic::{Response, Status};
 use unanimo_client::{CallError, Client, Decision, TransactionId};
 use unanimo_core::Timestamp;
+use unanimo_harness::ProcessError;
 
 use super::audit::Evidence;
 use crate::database::{DatabaseError, Databases, Tables};

@@ -5,10 +5,10 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-use local_processes::PrometheusServer;
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
 use unanimo_coordinator::VERSION_AND_COMMIT;
+use unanimo_harness::PrometheusServer;
 
 use crate::workload::progress::Progress;
 

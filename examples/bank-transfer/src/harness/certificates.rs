@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use local_processes::{Certificates, CertificatesError};
+use unanimo_harness::{Certificates, CertificatesError};
 
 use super::cluster::{CLUSTER, NODES};
 use crate::BankName;

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use toml::Table;
 
-use local_processes::{
+use unanimo_harness::{
     Certificates, NodeConfig, PortBlock, ProcessError, Processes, Program, coordinator_arguments,
     participant_arguments,
 };

@@ -5,11 +5,11 @@ use std::fmt;
 use std::panic::resume_unwind;
 use std::time::Duration;
 
-use local_processes::ProcessError;
 use thiserror::Error;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 use unanimo_core::Timestamp;
+use unanimo_harness::ProcessError;
 use unanimo_proto::transport::{Clock as _, SystemClock};
 
 use super::cluster::{Cluster, Role};

@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::ValueEnum;
-use local_processes::{Certificates, CertificatesError, ProcessError};
 use thiserror::Error;
 use unanimo_client::{Client, ClientError, Credentials, CredentialsError};
+use unanimo_harness::{Certificates, CertificatesError, ProcessError};
 use unanimo_proto::transport::{BadAddress, Connector, PlainText, TcpConnector, TlsConnector};
 
 use super::certificates::{self, APPLICATION};

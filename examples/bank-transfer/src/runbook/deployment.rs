@@ -5,12 +5,12 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use local_processes::{
+use tokio::time::sleep;
+use unanimo_client::{Client, Credentials};
+use unanimo_harness::{
     Certificates, NodeConfig, PortBlock, ProcessError, Processes, Program, StartOptions,
     participant_arguments,
 };
-use tokio::time::sleep;
-use unanimo_client::{Client, Credentials};
 use unanimo_proto::transport::{PlainText, TlsConnector};
 
 use super::release::Release;

@@ -11,11 +11,11 @@ use bank_transfer::operation::branches;
 use bank_transfer::wire::bank_client::BankClient;
 use bank_transfer::wire::{GetStatisticsRequest, GetTotalsRequest};
 use bank_transfer::{AccountId, BankName, Cents};
-use local_processes::PortBlock;
 use tempfile::TempDir;
 use tokio::time::{Instant, sleep};
 use unanimo_client::{Client, Decision, IdempotencyKey};
 use unanimo_coordinator::{Config, Operator};
+use unanimo_harness::PortBlock;
 
 const TIMEOUT: Duration = Duration::from_secs(120);
 /// The sum of all balances: each of the two banks has twenty accounts that opened with 1000.00.

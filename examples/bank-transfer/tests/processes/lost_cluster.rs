@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bank_transfer::{Bank, BankName, Cents, Operation};
-use local_processes::PortBlock;
 use tempfile::TempDir;
 use tokio::net::TcpListener;
 use tokio::sync::oneshot;
@@ -14,6 +13,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 use unanimo_client::{Client, ClusterIdentity, Decision, IdempotencyKey, SubmitError, TransactionId};
 use unanimo_coordinator::{Config, Operator, RunError};
+use unanimo_harness::PortBlock;
 use unanimo_participant::{Participant, ParticipantOptions, ServeError, StartError, StopReason};
 use unanimo_proto::ErrorReason;
 use unanimo_table::{Checkpointer, MemoryTable, TableError};

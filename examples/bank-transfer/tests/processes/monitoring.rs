@@ -8,12 +8,12 @@ use std::time::{Duration, Instant};
 use bank_transfer::BankName;
 use bank_transfer::alerts::alerts_in;
 use bank_transfer::cluster::CLUSTER;
-use local_processes::{
-    NodeConfig, PortBlock, Processes, Program, PrometheusServer, coordinator_arguments, participant_arguments,
-};
 use serde_json::Value;
 use tokio::time::sleep;
 use unanimo_client::Client;
+use unanimo_harness::{
+    NodeConfig, PortBlock, Processes, Program, PrometheusServer, coordinator_arguments, participant_arguments,
+};
 
 use crate::disk_faults::SmallDisk;
 use crate::fail_stop::{eventually, open_accounts, transfers};

@@ -3,9 +3,9 @@
 use std::path::Path;
 
 use bank_transfer::database::Product;
-use local_processes::Flavor;
 use serde_json::Value;
 use tempfile::TempDir;
+use unanimo_harness::Flavor;
 
 use crate::program::{run, stderr, stdout};
 

@@ -10,8 +10,8 @@ use bank_transfer::faults::InjectedFaults;
 use bank_transfer::load::SubmittedTransfer;
 use bank_transfer::observer::Observer;
 use bank_transfer::{BankName, collect_evidence};
-use local_processes::Flavor;
 use unanimo_client::Client;
+use unanimo_harness::Flavor;
 
 use crate::program::program;
 

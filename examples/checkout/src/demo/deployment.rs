@@ -7,12 +7,12 @@ use async_nats::jetstream;
 use clap::ValueEnum as _;
 use http::StatusCode;
 use http::header::RETRY_AFTER;
-use local_processes::{
-    Flavor, MariaDbServer, NatsServer, PortBlock, PostgresServer, ProcessError, Processes, Program,
-};
 use serde_json::json;
 use tokio::net::TcpStream;
 use tokio::task::block_in_place;
+use unanimo_harness::{
+    Flavor, MariaDbServer, NatsServer, PortBlock, PostgresServer, ProcessError, Processes, Program,
+};
 use unanimo_messages::{BoxError, Database as _, PostgresConnector};
 
 use crate::demo::process::Process;

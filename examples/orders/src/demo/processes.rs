@@ -4,7 +4,7 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use local_processes::{Flavor, MariaDbServer, PortBlock, PostgresServer, ProcessError, Processes, Program};
+use unanimo_harness::{Flavor, MariaDbServer, PortBlock, PostgresServer, ProcessError, Processes, Program};
 use unanimo_postgres_sqlx::BoxError;
 
 use crate::demo::books::Books;

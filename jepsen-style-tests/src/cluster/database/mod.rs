@@ -8,7 +8,7 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use local_processes::{Flavor, MariaDbServer, PostgresServer};
+use unanimo_harness::{Flavor, MariaDbServer, PostgresServer};
 
 use super::{ClusterError, DatabaseError, Disk, Member, Topology};
 use crate::store::database::{IN_FLIGHT, MARIADB, OWNER, POSTGRES};

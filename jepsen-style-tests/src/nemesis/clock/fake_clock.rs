@@ -4,7 +4,7 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use local_processes::StartOptions;
+use unanimo_harness::StartOptions;
 
 /// Folders of the library in common distributions.
 const FOLDERS: [&str; 6] = [

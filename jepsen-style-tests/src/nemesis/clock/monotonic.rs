@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use local_processes::StartOptions;
 use rand::Rng as _;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
+use unanimo_harness::StartOptions;
 
 use crate::cluster::{Cluster, Member};
 use crate::nemesis::target::{Target, names};

@@ -1,6 +1,6 @@
 //! The error messages of the program.
 
-use local_processes::PortBlock;
+use unanimo_harness::PortBlock;
 use unanimo_messages::Dialect;
 
 use crate::program::run;

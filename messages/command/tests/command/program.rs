@@ -1,9 +1,9 @@
 //! Runs the program: a command until it exits, or a relay in the background.
 
-use local_processes::{PortBlock, Processes, Program, StartOptions};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::process::Command;
+use unanimo_harness::{PortBlock, Processes, Program, StartOptions};
 
 use crate::server::SERVER;
 use crate::servers::TIMEOUT;

@@ -3,7 +3,7 @@
 use std::fmt::Debug;
 use std::time::Duration;
 
-use local_processes::KafkaBroker;
+use unanimo_harness::KafkaBroker;
 use unanimo_messages::{Publisher, Subscriber};
 use unanimo_messages_kafka::{KafkaOptions, KafkaPublisher};
 

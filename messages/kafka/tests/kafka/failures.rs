@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures::future::join_all;
-use local_processes::PortBlock;
+use unanimo_harness::PortBlock;
 use unanimo_messages::{Message, Publisher as _};
 use unanimo_messages_kafka::{KafkaOptions, KafkaPublisher, Start};
 

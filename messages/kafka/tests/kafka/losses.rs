@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use local_processes::KafkaBroker;
+use unanimo_harness::KafkaBroker;
 use unanimo_messages::{Inbox, Subscriber as _};
 use unanimo_messages_kafka::{KafkaOptions, KafkaPublisher, KafkaSubscriber, Start};
 

@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime};
 
 use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
-use local_processes::{KafkaBroker, KafkaListener};
+use unanimo_harness::{KafkaBroker, KafkaListener};
 use unanimo_messages::Publisher as _;
 use unanimo_messages_kafka::{
     KafkaOptions, KafkaPublisher, KafkaSubscriber, SaslMechanism, Token, TokenProvider,

@@ -3,13 +3,13 @@
 use std::sync::LazyLock;
 use std::time::Duration;
 
-use local_processes::{KafkaBroker, KafkaListener};
 use rdkafka::admin::{AdminOptions, AlterConfig, ResourceSpecifier};
 use rdkafka::consumer::{BaseConsumer, Consumer as _};
 use rdkafka::message::{Header, OwnedHeaders};
 use rdkafka::producer::{FutureProducer, FutureRecord};
 use rdkafka::{Offset, TopicPartitionList};
 use tokio::time::{Instant, sleep, timeout};
+use unanimo_harness::{KafkaBroker, KafkaListener};
 use unanimo_messages::{Message, Publisher as _, SubscribeError, Subscriber as _};
 use unanimo_messages_kafka::{KafkaOptions, KafkaPublisher, KafkaSubscriber, Start};
 

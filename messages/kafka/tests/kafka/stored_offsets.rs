@@ -5,8 +5,8 @@ use std::sync::LazyLock;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
-use local_processes::PostgresServer;
 use tokio::time::timeout;
+use unanimo_harness::PostgresServer;
 use unanimo_messages::{
     Connection as _, Database as _, Delivery, Inbox, PostgresConnector, Subscriber as _,
     create_consumer_tables,

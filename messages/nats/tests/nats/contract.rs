@@ -4,7 +4,7 @@ use std::fmt::Debug;
 
 use async_nats::HeaderMap;
 use async_nats::jetstream::stream::Config;
-use local_processes::NatsServer;
+use unanimo_harness::NatsServer;
 use unanimo_messages::{Publisher, Subscriber};
 use unanimo_messages_nats::{NatsPublisher, NatsSubscriber};
 

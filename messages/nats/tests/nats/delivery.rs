@@ -5,8 +5,8 @@ use std::time::Duration;
 use async_nats::HeaderMap;
 use async_nats::jetstream::consumer::pull;
 use async_nats::jetstream::stream::Config;
-use local_processes::NatsServer;
 use tokio::time::sleep;
+use unanimo_harness::NatsServer;
 use unanimo_messages::{Message, Subscriber as _};
 use unanimo_messages_nats::{NatsPublisher, NatsSubscriber};
 

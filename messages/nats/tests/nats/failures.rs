@@ -4,8 +4,8 @@ use async_nats::ConnectOptions;
 use async_nats::jetstream::consumer::{AckPolicy, pull};
 use async_nats::jetstream::stream::{Config, DiscardPolicy};
 use futures::StreamExt as _;
-use local_processes::{NatsServer, PortBlock};
 use tokio::time::timeout;
+use unanimo_harness::{NatsServer, PortBlock};
 use unanimo_messages::{Message, Subscriber as _};
 use unanimo_messages_nats::{NatsOptions, NatsPublisher, NatsSubscriber, Start};
 

@@ -5,8 +5,8 @@ use std::time::Duration;
 use async_nats::ConnectOptions;
 use async_nats::jetstream::consumer::{Config as ConsumerConfig, pull};
 use async_nats::jetstream::stream::{Config, DiscardPolicy, RetentionPolicy, StorageType, Stream};
-use local_processes::NatsServer;
 use tokio::time::timeout;
+use unanimo_harness::NatsServer;
 use unanimo_messages::Subscriber as _;
 use unanimo_messages_nats::{NatsPublisher, NatsSubscriber};
 

@@ -1,7 +1,7 @@
 //! A server that loses its store.
 
 use async_nats::jetstream::stream::Config;
-use local_processes::NatsServer;
+use unanimo_harness::NatsServer;
 use unanimo_messages::Subscriber as _;
 use unanimo_messages_nats::{NatsPublisher, NatsSubscriber};
 

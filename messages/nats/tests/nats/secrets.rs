@@ -6,9 +6,9 @@ use async_nats::ConnectOptions;
 use async_nats::jetstream::stream::Config;
 use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
-use local_processes::{NatsServer, make_certificates};
 use nkeys::KeyPair;
 use serde_json::{Value, json};
+use unanimo_harness::{NatsServer, make_certificates};
 use unanimo_messages::{PublishError, Publisher as _};
 use unanimo_messages_nats::{NatsOptions, NatsPublisher, NatsSubscriber};
 

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use async_nats::ConnectOptions;
 use async_nats::jetstream::stream::{Config, Stream};
-use local_processes::NatsServer;
 use tokio::time::timeout;
+use unanimo_harness::NatsServer;
 use unanimo_messages::{Delivery, Subscriber as _};
 use unanimo_messages_nats::{NatsOptions, NatsReceipt, NatsSubscriber, Start};
 

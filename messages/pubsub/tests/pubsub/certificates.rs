@@ -3,11 +3,11 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use local_processes::{make_certificates, rerun_test};
 use rustls::ServerConfig;
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsAcceptor;
+use unanimo_harness::{make_certificates, rerun_test};
 use unanimo_messages_pubsub::{PubSubPublisher, PubSubSubscriber};
 
 use crate::guarantees::settle_in_order;

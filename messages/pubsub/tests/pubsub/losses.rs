@@ -1,7 +1,7 @@
 //! Topics and subscriptions that lose or reorder messages, and the permissions to see that.
 
 use google_cloud_pubsub::model::{DeadLetterPolicy, ExpirationPolicy};
-use local_processes::rerun_test;
+use unanimo_harness::rerun_test;
 use unanimo_messages::Publisher as _;
 use unanimo_messages_pubsub::{PubSubOptions, PubSubSubscriber};
 

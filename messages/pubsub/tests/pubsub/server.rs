@@ -7,7 +7,7 @@ use std::time::Duration;
 use google_cloud_auth::credentials::{Credentials, anonymous};
 use google_cloud_pubsub::client::{Publisher, SubscriptionAdmin, TopicAdmin};
 use google_cloud_pubsub::model::{ExpirationPolicy, Message, Subscription};
-use local_processes::PubSubServer;
+use unanimo_harness::PubSubServer;
 use unanimo_messages_pubsub::{PubSubOptions, PubSubPublisher, PubSubSubscriber};
 
 use crate::outcomes::{assert_failure, refusal};

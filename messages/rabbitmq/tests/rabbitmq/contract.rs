@@ -5,8 +5,8 @@ use std::fmt::Debug;
 use lapin::BasicProperties;
 use lapin::options::{BasicPublishOptions, ConfirmSelectOptions};
 use lapin::types::{AMQPValue, FieldTable};
-use local_processes::RabbitMqServer;
 use tokio::sync::RwLockReadGuard;
+use unanimo_harness::RabbitMqServer;
 use unanimo_messages::{Publisher, Subscriber};
 use unanimo_messages_rabbitmq::{RabbitMqOptions, RabbitMqPublisher, RabbitMqSubscriber};
 

@@ -1,8 +1,8 @@
 //! A proxy that lets a test watch, delay or change the frames of a connection.
 
-use local_processes::RabbitMqServer;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
+use unanimo_harness::RabbitMqServer;
 use unanimo_messages_rabbitmq::RabbitMqOptions;
 
 pub(crate) struct Proxy {

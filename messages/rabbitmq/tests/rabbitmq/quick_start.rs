@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use lapin::options::QueueDeclareOptions;
-use local_processes::{PostgresServer, RabbitMqServer};
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 use tokio_postgres::{Client, NoTls};
+use unanimo_harness::{PostgresServer, RabbitMqServer};
 use unanimo_messages::{
     BoxError, Consumer, Event, Inbox, Message, Outbox, PostgresConnection, PostgresConnector, PublishError,
     Publisher, Relay, RelayOptions, create_consumer_tables,

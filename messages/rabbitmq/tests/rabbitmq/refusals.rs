@@ -2,8 +2,8 @@
 
 use futures::{StreamExt as _, stream};
 use lapin::types::AMQPValue;
-use local_processes::PortBlock;
 use tokio::time::timeout;
+use unanimo_harness::PortBlock;
 use unanimo_messages::{Message, PublishError, Publisher as _, SubscribeError, Subscriber as _};
 use unanimo_messages_rabbitmq::{RabbitMqOptions, RabbitMqPublisher, RabbitMqSubscriber};
 

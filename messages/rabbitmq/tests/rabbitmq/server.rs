@@ -5,8 +5,8 @@ use std::sync::LazyLock;
 use lapin::options::{BasicAckOptions, BasicGetOptions, QueueDeclareOptions};
 use lapin::types::{AMQPValue, FieldTable};
 use lapin::{Channel, Connection, ConnectionProperties};
-use local_processes::{RabbitMqServer, make_certificates};
 use tokio::sync::RwLock;
+use unanimo_harness::{RabbitMqServer, make_certificates};
 use unanimo_messages_rabbitmq::{RabbitMqOptions, RabbitMqPublisher, RabbitMqSubscriber};
 
 use crate::support::fresh_folder;

@@ -3,7 +3,7 @@
 use std::fmt::Debug;
 use std::sync::LazyLock;
 
-use local_processes::RedisServer;
+use unanimo_harness::RedisServer;
 use unanimo_messages::{Publisher, Subscriber};
 use unanimo_messages_redis::{RedisPublisher, RedisSubscriber};
 

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use local_processes::RedisServer;
 use redis::{Value, from_redis_value};
 use tokio::time::{sleep, timeout};
+use unanimo_harness::RedisServer;
 use unanimo_messages::{Message, Subscriber as _};
 use unanimo_messages_redis::{RedisPublisher, RedisSubscriber};
 

@@ -4,11 +4,11 @@ use std::net::TcpListener;
 use std::pin::pin;
 use std::time::Duration;
 
-use local_processes::RedisServer;
 use redis::from_redis_value;
 use tokio::io::{copy, copy_bidirectional};
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::timeout;
+use unanimo_harness::RedisServer;
 use unanimo_messages::{Message, Publisher as _};
 use unanimo_messages_redis::{RedisOptions, RedisPublisher, RedisSubscriber, Start};
 

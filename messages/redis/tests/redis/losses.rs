@@ -1,8 +1,8 @@
 //! Settings that lose messages, and messages that were removed before they were consumed.
 
-use local_processes::RedisServer;
 use redis::{Value, from_redis_value};
 use tokio::time::timeout;
+use unanimo_harness::RedisServer;
 use unanimo_messages::Subscriber as _;
 use unanimo_messages_redis::{RedisPublisher, RedisSubscriber};
 

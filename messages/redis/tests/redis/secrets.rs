@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use local_processes::{RedisServer, make_certificates};
+use unanimo_harness::{RedisServer, make_certificates};
 use unanimo_messages::{PublishError, Publisher as _};
 use unanimo_messages_redis::{RedisOptions, RedisPublisher, RedisSubscriber};
 

@@ -3,8 +3,8 @@
 use std::sync::LazyLock;
 use std::time::Duration;
 
-use local_processes::RedisServer;
 use redis::{AsyncConnectionConfig, RedisError, Value};
+use unanimo_harness::RedisServer;
 use unanimo_messages::Subscriber as _;
 use unanimo_messages_redis::{RedisOptions, RedisReceipt, RedisSubscriber, Start};
 

@@ -2,7 +2,7 @@
 
 use std::cell::Cell;
 
-use local_processes::RedisServer;
+use unanimo_harness::RedisServer;
 use unanimo_messages::{Delivery, SubscribeError, Subscriber};
 use unanimo_messages_redis::{RedisPublisher, RedisReceipt, RedisSubscriber};
 

@@ -6,9 +6,9 @@ use aws_sdk_sqs::Client;
 use aws_smithy_http_client::Builder;
 use aws_smithy_http_client::tls::rustls_provider::CryptoMode;
 use aws_smithy_http_client::tls::{Provider, TlsContext, TrustStore};
-use local_processes::make_certificates;
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
+use unanimo_harness::make_certificates;
 use unanimo_messages_sqs::{SqsOptions, SqsPublisher, SqsSubscriber};
 
 use crate::outcomes::{assert_failure, publish, refusal};

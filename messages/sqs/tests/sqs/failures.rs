@@ -7,11 +7,11 @@ use aws_sdk_sqs::Client;
 use aws_sdk_sqs::config::StalledStreamProtectionConfig;
 use aws_sdk_sqs::config::timeout::TimeoutConfig;
 use aws_sdk_sqs::types::QueueAttributeName;
-use local_processes::PortBlock;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, copy_bidirectional};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Notify;
 use tokio::time::timeout;
+use unanimo_harness::PortBlock;
 use unanimo_messages::{Message, Publisher as _, SubscribeError, Subscriber as _};
 use unanimo_messages_sqs::{SqsOptions, SqsPublisher, SqsSubscriber};
 

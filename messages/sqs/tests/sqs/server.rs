@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 use aws_sdk_sqs::types::QueueAttributeName;
-use local_processes::SqsServer;
+use unanimo_harness::SqsServer;
 use unanimo_messages_sqs::SqsOptions;
 
 pub(crate) use crate::client::client;

@@ -4,8 +4,8 @@ use std::future::pending;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
-use local_processes::{MariaDbServer, PostgresServer};
 use tokio::task::block_in_place;
+use unanimo_harness::{MariaDbServer, PostgresServer};
 use unanimo_messages::saga::{Progress, Saga, Status, Step};
 use unanimo_messages::{
     BoxError, Connection as _, Consumer, ConsumerOptions, Database, DeadLetters, Dialect, Event, Inbox,

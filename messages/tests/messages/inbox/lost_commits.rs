@@ -3,8 +3,8 @@
 use std::future::pending;
 use std::sync::Arc;
 
-use local_processes::PostgresServer;
 use tokio::task::{JoinHandle, block_in_place};
+use unanimo_harness::PostgresServer;
 use unanimo_messages::saga::{Progress, Saga, Step};
 use unanimo_messages::{
     BoxError, Connection as _, Consumer, Database as _, DeadLetters, Dialect, Inbox, Message,

@@ -1,7 +1,7 @@
 //! Offsets that are stored with the effects of their messages.
 
-use local_processes::MariaDbServer;
 use tokio::task::block_in_place;
+use unanimo_harness::MariaDbServer;
 use unanimo_messages::{Connection as _, Dialect, Inbox, Mark, Message, OffsetStore, create_consumer_tables};
 
 use super::session::Session;

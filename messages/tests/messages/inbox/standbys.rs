@@ -1,8 +1,8 @@
 //! Sagas and connection pools while PostgreSQL's synchronous standby is down.
 
-use local_processes::PostgresServer;
 use tokio::select;
 use tokio::task::block_in_place;
+use unanimo_harness::PostgresServer;
 use unanimo_messages::saga::{CallKeys, Progress, Saga, Step, create_saga_tables};
 use unanimo_messages::{BoxError, Connection as _, Database, Dialect, Outbox, Sql as _};
 use unanimo_sql::DatabasePool;

@@ -3,8 +3,8 @@
 use std::future::pending;
 use std::sync::Arc;
 
-use local_processes::MariaDbServer;
 use unanimo_core::error_chain;
+use unanimo_harness::MariaDbServer;
 use unanimo_messages::saga::{Progress, Saga, Status, Step, create_saga_tables};
 use unanimo_messages::{
     BoxError, Connection as _, Consumer, Database as _, Dialect, Inbox, Message, Outbox,

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::future::pending;
 use std::time::Duration;
 
-use local_processes::{NodeConfig, PortBlock, Processes};
 use opentelemetry::trace::{
     SpanContext, SpanId, TraceContextExt as _, TraceFlags, TraceId, TraceState, TracerProvider as _,
 };
@@ -18,6 +17,7 @@ use tracing_opentelemetry::OpenTelemetrySpanExt as _;
 use tracing_subscriber::layer::SubscriberExt as _;
 use unanimo_client::{Client, Decision, Operation};
 use unanimo_coordinator::Config;
+use unanimo_harness::{NodeConfig, PortBlock, Processes};
 use unanimo_messages::{BoxError, Consumer, Dialect, Event, Inbox, Message, Outbox, Relay, RelayOptions};
 use unanimo_participant::ParticipantOptions;
 use unanimo_postgres::{Postgres, Sql, Vote};

@@ -3,7 +3,6 @@
 use std::future::pending;
 use std::time::Duration;
 
-use local_processes::{NodeConfig, PortBlock, Processes};
 use serde::{Deserialize, Serialize};
 use tempfile::TempDir;
 use tokio::net::TcpListener;
@@ -11,6 +10,7 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use unanimo_client::{Client, Decision, ErrorReason, IdempotencyKey, Operation, ParticipantId, SubmitError};
 use unanimo_coordinator::Config;
+use unanimo_harness::{NodeConfig, PortBlock, Processes};
 use unanimo_messages::{BoxError, Consumer, Dialect, HANDLED, Inbox, Mark, Message};
 use unanimo_participant::{Participant, ParticipantOptions};
 use unanimo_postgres::{Postgres, PostgresOptions, Sql, Vote};

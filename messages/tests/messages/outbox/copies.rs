@@ -2,8 +2,8 @@
 
 use std::future::pending;
 
-use local_processes::PostgresServer;
 use tokio::task::block_in_place;
+use unanimo_harness::PostgresServer;
 use unanimo_messages::{
     BoxError, Consumer, Database as _, Delivery, Inbox, Message, Outbox, PostgresConnector, SubscribeError,
     Subscriber, create_consumer_tables,

@@ -1,8 +1,8 @@
 //! The locks of keys: whom they block, how many a transaction may have, and how long they last.
 
-use local_processes::{MariaDbServer, PostgresServer};
 use tokio::task::{JoinHandle, block_in_place};
 use tokio::time::timeout;
+use unanimo_harness::{MariaDbServer, PostgresServer};
 use unanimo_messages::{Event, Outbox};
 
 use super::broker::RefusingBroker;

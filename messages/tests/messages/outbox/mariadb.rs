@@ -3,12 +3,12 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use local_processes::{Flavor, MariaDbServer, PortBlock};
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable as _;
 use tokio::sync::Notify;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout};
+use unanimo_harness::{Flavor, MariaDbServer, PortBlock};
 use unanimo_messages::{
     Database as _, Event, MariaDbConnector, Message, Outbox, PublishError, Publisher, Relay, Sql as _,
 };

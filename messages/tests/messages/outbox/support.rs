@@ -3,10 +3,10 @@
 use std::sync::{LazyLock, Mutex};
 use std::time::Duration;
 
-use local_processes::PostgresServer;
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable as _;
 use tokio_postgres::{Client, NoTls, SimpleQueryMessage};
+use unanimo_harness::PostgresServer;
 use unanimo_messages::{Dialect, Event, EventWithHeaders, Outbox, Refusals, Relay, RelayOptions, SendError};
 
 use super::broker::RefusingBroker;

@@ -1,7 +1,7 @@
 //! Relays whose server becomes read-only, and keeps its sessions.
 
-use local_processes::{MariaDbServer, PostgresServer};
 use tokio::task::block_in_place;
+use unanimo_harness::{MariaDbServer, PostgresServer};
 
 use super::broker::RefusingBroker;
 use super::support::TestOutbox;

@@ -2,8 +2,8 @@
 
 use std::fs;
 
-use local_processes::make_certificates;
 use unanimo_core::error_chain;
+use unanimo_harness::make_certificates;
 use unanimo_mariadb::{ConnectionError, Connector};
 
 use crate::support::{World, commit, connect_with_retry, start_server, take_lamp, yes};

@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use local_processes::MariaDbServer;
+use unanimo_harness::MariaDbServer;
 use unanimo_mariadb::Vote;
 use unanimo_mariadb::mysql_async::prelude::Queryable as _;
 use unanimo_participant::{ResourceError, ResourceManager, Settlement};

@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use futures::FutureExt as _;
 use futures::future::join_all;
-use local_processes::MariaDbServer;
 use mysql_async::prelude::Queryable as _;
 use tokio::time::Instant;
 use unanimo_core::{Generation, RequestHash};
+use unanimo_harness::MariaDbServer;
 use unanimo_mariadb::{ConnectError, MariaDb, MariaDbOptions, Reservations};
 use unanimo_participant::shared_journal::{Lookup, Promise, SharedJournal};
 use unanimo_participant::{Bytes, Preparation, ResourceError, ResourceManager as _, Settlement};

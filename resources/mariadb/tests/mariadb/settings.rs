@@ -170,7 +170,7 @@ async fn the_server_rolls_back_a_branch_that_stays_idle() {
 
 #[tokio::test]
 async fn galera_supports_reservations_but_not_xa() {
-    let ports = local_processes::PortBlock::claim().unwrap();
+    let ports = unanimo_harness::PortBlock::claim().unwrap();
     let cluster = format!("gmcast.listen_addr=tcp://{}", ports.address(0));
     let server = start_mariadb(&[
         ("wsrep-on", "on"),

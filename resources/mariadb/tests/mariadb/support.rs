@@ -7,12 +7,12 @@ use std::sync::{LazyLock, Mutex, mpsc};
 use std::time::Duration;
 
 use futures::FutureExt as _;
-use local_processes::{Flavor, MariaDbServer};
 use metrics_util::debugging::{DebugValue, Snapshotter};
 use mysql_async::Conn;
 use mysql_async::prelude::{FromRow, Queryable as _};
 use serde::{Deserialize, Serialize};
 use unanimo_core::{Timestamp, TransactionId};
+use unanimo_harness::{Flavor, MariaDbServer};
 use unanimo_mariadb::{
     BoxError, ConnectError, ConnectionError, MariaDb, MariaDbOptions, Reservation, Reservations, Sql, Vote,
     Xa, mysql_async,

@@ -4,8 +4,8 @@ use std::env::var;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use local_processes::{make_certificates, rerun_test};
 use tokio::time::{Instant, interval};
+use unanimo_harness::{make_certificates, rerun_test};
 use unanimo_mariadb::{ConnectionError, Connector, MariaDb, MariaDbOptions};
 
 use crate::support::{TIMEOUT, World, by_flavor, connect_with_retry, start_server};

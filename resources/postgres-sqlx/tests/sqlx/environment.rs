@@ -2,7 +2,7 @@
 
 use std::env::var;
 
-use local_processes::rerun_test;
+use unanimo_harness::rerun_test;
 use unanimo_postgres::Driver as _;
 
 use crate::adapter::Sqlx;

@@ -1,6 +1,6 @@
 //! The barrier that follows each commit of sqlx, with a running synchronous standby.
 
-use local_processes::PostgresServer;
+use unanimo_harness::PostgresServer;
 use unanimo_participant::{Bytes, ResourceError, ResourceManager as _};
 
 use crate::reservations::take_lamp;

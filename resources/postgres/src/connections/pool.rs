@@ -173,7 +173,7 @@ impl<D: Driver> Deref for Pool<D> {
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
-    use local_processes::PostgresServer;
+    use unanimo_harness::PostgresServer;
 
     use super::*;
     use crate::connections::sql::TokioPostgres;

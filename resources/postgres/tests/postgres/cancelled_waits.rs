@@ -1,9 +1,9 @@
 //! The server answers a cancelled wait for its synchronous standby with a warning and a success. The call must not report a result that a
 //! failover would undo. The same applies to its retry, which finds the work already done.
 
-use local_processes::PostgresServer;
 use tokio::select;
 use unanimo_core::RequestHash;
+use unanimo_harness::PostgresServer;
 use unanimo_participant::shared_journal::Lookup;
 use unanimo_participant::{Bytes, Preparation, ResourceError, ResourceManager, Settlement};
 

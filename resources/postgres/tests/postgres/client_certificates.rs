@@ -2,8 +2,8 @@
 
 use std::fs;
 
-use local_processes::PostgresServer;
 use unanimo_core::error_chain;
+use unanimo_harness::PostgresServer;
 use unanimo_participant::ResourceManager as _;
 use unanimo_postgres::PostgresOptions;
 use unanimo_sql::postgres::connector::Connector;

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use local_processes::PostgresServer;
+use unanimo_harness::PostgresServer;
 use unanimo_participant::{ResourceError, ResourceManager as _};
 
 use crate::driver::Postgres;

@@ -1,6 +1,6 @@
 //! A service with a data folder that starts by mistake with the cluster and participant names of a running one.
 
-use local_processes::PostgresServer;
+use unanimo_harness::PostgresServer;
 use unanimo_participant::ResourceManager as _;
 
 use crate::absent_standby::AbsentStandby;

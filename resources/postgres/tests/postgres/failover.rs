@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use local_processes::PostgresServer;
 use tokio_postgres::Client;
 use unanimo_client::Decision;
 use unanimo_core::RequestHash;
+use unanimo_harness::PostgresServer;
 use unanimo_participant::shared_journal::{Lookup, SharedJournal};
 use unanimo_participant::{Bytes, ResourceManager, StopReason};
 

@@ -4,9 +4,9 @@
 use std::pin::pin;
 use std::time::Duration;
 
-use local_processes::PostgresServer;
 use tokio::time::{interval, timeout};
 use unanimo_core::RequestHash;
+use unanimo_harness::PostgresServer;
 use unanimo_participant::shared_journal::{Promise, SharedJournal};
 use unanimo_participant::{Bytes, ResourceError, ResourceManager as _};
 

@@ -3,9 +3,9 @@
 use std::process::Command;
 use std::sync::Arc;
 
-use local_processes::PostgresServer;
 use unanimo_client::Decision;
 use unanimo_core::RequestHash;
+use unanimo_harness::PostgresServer;
 use unanimo_participant::shared_journal::{Lookup, Promise, SharedJournal};
 use unanimo_participant::{Bytes, Preparation, ResourceManager as _, StopReason};
 use unanimo_postgres::PostgresOptions;

@@ -3,7 +3,7 @@
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt as _;
 
-use local_processes::{PostgresServer, rerun_test};
+use unanimo_harness::{PostgresServer, rerun_test};
 use unanimo_participant::{ParticipantOptions, ResourceManager as _};
 use unanimo_postgres::PostgresOptions;
 use unanimo_sql::postgres::connector::Connector;

@@ -2,8 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use local_processes::PostgresServer;
 use unanimo_core::BUSY;
+use unanimo_harness::PostgresServer;
 use unanimo_participant::ResourceManager as _;
 
 use crate::log;

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use local_processes::PostgresServer;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use unanimo_core::RequestHash;
+use unanimo_harness::PostgresServer;
 use unanimo_participant::shared_journal::Lookup;
 use unanimo_participant::{Bytes, ResourceManager};
 use unanimo_postgres::PostgresOptions;

@@ -1,9 +1,9 @@
 //! PgBouncer between a service and its database.
 
 use futures::future::join_all;
-use local_processes::{PgBouncerServer, PortBlock};
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
+use unanimo_harness::{PgBouncerServer, PortBlock};
 use unanimo_participant::{Preparation, ResourceManager as _};
 use unanimo_postgres::HoldId;
 

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::{join, join_all, select_all};
-use local_processes::PostgresServer;
 use tokio::time::{Instant, sleep};
 use unanimo_core::RequestHash;
+use unanimo_harness::PostgresServer;
 use unanimo_participant::shared_journal::{Lookup, Promise};
 use unanimo_participant::{Bytes, Preparation, ResourceError, ResourceManager};
 use unanimo_postgres::{BoxError, Sql, Vote};

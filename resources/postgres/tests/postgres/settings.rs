@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use local_processes::PostgresServer;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
+use unanimo_harness::PostgresServer;
 use unanimo_participant::ResourceManager as _;
 use unanimo_postgres::{ConnectError, PostgresOptions, ServerError};
 use unanimo_sql::postgres::connector::Connector;

@@ -5,10 +5,10 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, LazyLock, Mutex};
 use std::time::Duration;
 
-use local_processes::PostgresServer;
 use serde::{Deserialize, Serialize};
 use tokio_postgres::{Client, NoTls};
 use unanimo_core::{Timestamp, TransactionId};
+use unanimo_harness::PostgresServer;
 use unanimo_participant::shared_journal::SharedJournal;
 use unanimo_participant::{Bytes, ParticipantOptions, Preparation, ResourceError, ResourceManager};
 use unanimo_postgres::{BoxError, PostgresOptions, Reservation, Vote};

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use local_processes::PostgresServer;
 use metrics_util::debugging::{DebugValue, DebuggingRecorder, Snapshotter};
 use unanimo_core::RequestHash;
+use unanimo_harness::PostgresServer;
 use unanimo_participant::ResourceManager as _;
 
 use crate::driver::Postgres;

@@ -4,8 +4,8 @@ use std::env::var;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use local_processes::{PostgresServer, rerun_test};
 use tokio::time::{Instant, interval};
+use unanimo_harness::{PostgresServer, rerun_test};
 use unanimo_participant::ResourceManager as _;
 use unanimo_postgres::{Driver as _, Roots, Trust};
 use unanimo_sql::postgres::connector::Connector;

@@ -1,8 +1,8 @@
 //! Creating, adopting and migrating the tables, while others use them.
 
 use futures::future::join_all;
-use local_processes::MariaDbServer;
 use tokio::time::timeout;
+use unanimo_harness::MariaDbServer;
 use unanimo_sql::Dialect;
 use unanimo_sql::schema::{BINDINGS, HOLDS, JOURNAL, OUTBOX, SAGAS, TableError, check, prepare};
 

@@ -4,10 +4,10 @@ use std::path::PathBuf;
 use std::sync::{LazyLock, Mutex};
 use std::time::Duration;
 
-use local_processes::{MariaDbServer, PostgresServer};
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable as _;
 use tokio_postgres::{Client, NoTls};
+use unanimo_harness::{MariaDbServer, PostgresServer};
 use unanimo_sql::schema::{CONSUMER, Catalog, HTTP, OUTBOX, PARTICIPANT, SAGAS};
 use unanimo_sql::{BoxError, Dialect, Schema, Sql, Value};
 

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use local_processes::PgBouncerServer;
 use mysql_async::prelude::Queryable as _;
+use unanimo_harness::PgBouncerServer;
 use unanimo_sql::loan::{Isolation, Lender};
 use unanimo_sql::redact::redacted_chain;
 use unanimo_sql::{

@@ -4,7 +4,6 @@ use std::future::pending;
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
-use local_processes::PortBlock;
 use mysql_async::prelude::Queryable as _;
 use serde::Deserialize;
 use serde_json::json;
@@ -12,6 +11,7 @@ use tokio::net::TcpListener;
 use tokio::sync::watch;
 use unanimo_client::{Client, HoldId, Operation, ParticipantId};
 use unanimo_coordinator::Config;
+use unanimo_harness::PortBlock;
 use unanimo_mariadb::{MariaDb, MariaDbOptions};
 use unanimo_messages::{BoxError, Event, Inbox, Outbox};
 use unanimo_participant::{Participant, ParticipantOptions, ResourceManager};

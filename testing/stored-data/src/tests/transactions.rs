@@ -2,9 +2,9 @@
 
 use std::process::Command;
 
-use local_processes::PortBlock;
 use unanimo_client::{Client, Decision, IdempotencyKey, Operation, ParticipantId};
 use unanimo_coordinator::Operator;
+use unanimo_harness::PortBlock;
 use unanimo_messages::{MariaDbConnector, PostgresConnector};
 
 use super::{RELEASES, facts, file, load};

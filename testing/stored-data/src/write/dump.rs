@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use local_processes::PostgresServer;
+use unanimo_harness::PostgresServer;
 
 use crate::servers::Server;
 

@@ -8,8 +8,8 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use local_processes::PortBlock;
 use tokio::runtime::Runtime;
+use unanimo_harness::PortBlock;
 use unanimo_messages::{MariaDbConnector, PostgresConnector};
 
 use crate::facts::Facts;

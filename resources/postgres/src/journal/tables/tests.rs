@@ -1,8 +1,8 @@
 //! The journal's statements on a real server.
 
-use local_processes::PostgresServer;
 use tokio_postgres::{Client, NoTls, SimpleQueryMessage};
 use unanimo_core::{RequestHash, Timestamp};
+use unanimo_harness::PostgresServer;
 use unanimo_sql::Dialect;
 use unanimo_sql::schema::JOURNAL;
 

@@ -10,9 +10,9 @@ use std::process::ExitCode;
 use bench::program_comparison::Comparison;
 use bench::{ClusterSettings, Plan, Storage, folder_on_disk, retention_cost, single_point, sql_comparison};
 use clap::Parser as _;
-use local_processes::{exit_with_parent, open_log};
 use serde::Serialize;
 use unanimo_coordinator::until_terminated;
+use unanimo_harness::{exit_with_parent, open_log};
 
 use crate::arguments::{Arguments, Command};
 

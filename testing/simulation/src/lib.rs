@@ -17,7 +17,7 @@
 //! lags, loses entries and changes leaders. Both test the same state machines, with the same names and the same transcript format. The two
 //! harnesses share no code, because `core` depends on nothing in the workspace, not even in tests.
 //!
-//! `simulation/README.md` explains the output, and what is not covered.
+//! `testing/simulation/README.md` explains the output, and what is not covered.
 
 mod bank;
 mod coordinator;

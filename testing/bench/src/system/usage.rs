@@ -3,8 +3,8 @@
 use std::fs;
 use std::io;
 
-use local_processes::children_of;
 use thiserror::Error;
+use unanimo_harness::children_of;
 
 /// Clock ticks in a second (`USER_HZ`), 100 on all common Linux systems.
 const TICKS_PER_SECOND: f64 = 100.0;

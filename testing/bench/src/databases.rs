@@ -3,8 +3,8 @@
 use std::path::{Path, PathBuf};
 
 use clap::{Args, ValueEnum};
-pub(crate) use local_processes::ServerError as DatabaseError;
-use local_processes::{Flavor, MariaDbServer, PostgresServer};
+pub(crate) use unanimo_harness::ServerError as DatabaseError;
+use unanimo_harness::{Flavor, MariaDbServer, PostgresServer};
 
 /// Maximum branches in flight at a bank that uses PostgreSQL. The server needs one prepared-transaction slot for each.
 pub(crate) const IN_FLIGHT: usize = 1024;

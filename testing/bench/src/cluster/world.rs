@@ -5,13 +5,13 @@ use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use local_processes::{
-    Certificates, CertificatesError, NodeConfig, PortBlock, ProcessError, Processes, Program,
-    coordinator_arguments, participant_arguments,
-};
 use serde::Serialize;
 use tempfile::TempDir;
 use thiserror::Error;
+use unanimo_harness::{
+    Certificates, CertificatesError, NodeConfig, PortBlock, ProcessError, Processes, Program,
+    coordinator_arguments, participant_arguments,
+};
 
 use crate::databases::{AdapterSettings, DatabaseError, DatabaseServer, Storage};
 

@@ -1,4 +1,4 @@
-//! The `unanimo-full-stack` command: see `full-stack/README.md`.
+//! The `unanimo-full-stack` command: see `testing/full-stack/README.md`.
 
 mod batch;
 mod cluster;
